@@ -47,15 +47,15 @@ def test_a_module_that_pytest_has_rewritten_is_not_edited(monkeypatch: pytest.Mo
 
 
 @pytest.mark.trains
-def test_a_module_that_is_edited_after_its_import_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_module_that_is_edited_after_its_import_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.syspath_prepend(tmp_path)
     (file := tmp_path / "edited_dial.py").write_text(DIAL.format(1))
     module = importlib.import_module("edited_dial")
     file.write_text("# a comment\n" + DIAL.format(1))
     assert not is_edited(module)
     file.write_text(DIAL.format(100))
-    ss.train(module.Dial, run=tmp_path / "run", **SHORT)
-    assert "edited_dial: the file has changed" in (tmp_path / "run/log.jsonl").read_text()
+    with pytest.raises(ss.ConfigError, match="edited_dial: the file has changed"):
+        ss.train(module.Dial, run=tmp_path / "run", **SHORT)
 
 
 @pytest.mark.parametrize("has_locks", [True, False])

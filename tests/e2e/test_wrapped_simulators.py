@@ -97,9 +97,8 @@ def test_the_workers_have_the_settings_of_the_script(tmp_path: Path, monkeypatch
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.chdir(tmp_path)
     shop: Any = importlib.import_module("my_shop")
-    shop.PRICE, shop.Shop.bonus, shop.TABLE["fee"], shop.shop_settings.tax, shop.started = 5, 10, 100, 1_000, True
+    shop.PRICE, shop.Shop.bonus, shop.TABLE["fee"], shop.shop_settings.tax = 5, 10, 100, 1_000
     assert ss.train(lambda: shop.Shop(), run="run", **ONE).mean_return == 1_115
-    assert "my_shop.PID, my_shop.started: this program has another" in Path("run/log.jsonl").read_text()
     assert ss.train("my_shop:Shop", run="named", **ONE).mean_return == 1_115
     shop.PRICE = 6
     assert ss.resume("named", total_steps=2_000, show="none").mean_return == 1_116

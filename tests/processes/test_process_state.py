@@ -30,8 +30,6 @@ import argparse, decimal, multiprocessing, sys
 import gymnasium as gym
 import numpy as np
 
-_gain = 1.0
-
 
 def read_state():
     parser = argparse.ArgumentParser()
@@ -64,7 +62,8 @@ class Plant(gym.Env):
 
     def step(self, action):
         self.time += 1
-        return np.float32([self.np_random.random()]), _gain, False, self.time == 5, self.state
+        gain = vars(read_state).get("gain", 1.0)
+        return np.float32([self.np_random.random()]), gain, False, self.time == 5, self.state
 """
 SCRIPT = """
 import decimal, json, multiprocessing, sys
@@ -137,7 +136,7 @@ def plant(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
 @pytest.mark.slow
 @needs_fork
 def test_a_simulator_that_only_this_process_has_is_trained_and_judged_here(plant: Any, tmp_path: Path) -> None:
-    plant._gain = 3.0
+    plant.read_state.gain = 3.0
     with pytest.warns(UserWarning, match="other observations or rewards in a worker process"):
         run = ss.train(plant.Plant, total_steps=200, workers=2, show="none", run=tmp_path / "run")
     assert run.mean_return == run.verdict.mean == 15
@@ -153,7 +152,7 @@ PRICE = 1.0
 
 
 def act(obs):
-    return np.float32([GAIN + _gain])
+    return np.float32([GAIN + _gain + vars(act).get("gain", 0.0)])
 
 
 def bill(env):
@@ -176,13 +175,13 @@ class Valve(gym.Env):
 @pytest.mark.slow
 @needs_fork
 @pytest.mark.filterwarnings("ignore:the same seed gives other observations")
-@pytest.mark.parametrize(("setting", "backend"), [("GAIN", "process"), ("_gain", "thread")])
+@pytest.mark.parametrize(("setting", "backend"), [("GAIN", "process"), ("_gain", "process"), ("gain", "thread")])
 def test_the_controller_and_the_metrics_are_judged_as_the_script_has_set_them(
     setting: str, backend: str, plant: Any, tmp_path: Path
 ) -> None:
-    (tmp_path / f"rules_{backend}.py").write_text(RULES)
-    rules = __import__(f"rules_{backend}")
-    setattr(rules, setting, 1.0)
+    (tmp_path / f"rules_{setting}_{backend}.py").write_text(RULES)
+    rules = __import__(f"rules_{setting}_{backend}")
+    setattr(rules if hasattr(rules, setting) else rules.act, setting, 1.0)
     rules.PRICE = 3.0
     options = {"total_steps": 200, "workers": 1, "show": "none", "run": tmp_path / "run"}
     run = ss.train(Valve, against=rules.act, metrics={"bill": rules.bill}, **options)
@@ -203,19 +202,16 @@ def test_threads_have_the_decimal_context_of_the_caller(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_another_program_is_told_what_the_run_has_not_stored(
+def test_a_program_without_the_command_line_of_the_run_is_refused(
     plant: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sys, "argv", ["script.py", "--loss", "4"])
     run = ss.train(plant.Plant, total_steps=200, workers=1, show="none", run=tmp_path / "run")
-    message = "the run took the command line from script.py"
-    assert message not in ss.evaluate(run, 4).warning
+    assert ss.evaluate(run, 4).infos[0]["loss"] == 4
     monkeypatch.setattr(sys, "argv", ["script.py"])
-    assert message in ss.evaluate(run, 4).warning
-    with pytest.warns(UserWarning, match=message):
-        ss.judge(run, show="none")
-    ss.resume(run, total_steps=ss.load(run).steps + 400, verdict=False, show="none")
-    assert message in (tmp_path / "run" / "log.jsonl").read_text()
+    for command in (ss.evaluate, ss.judge, lambda run: ss.resume(run, total_steps=5_000)):
+        with pytest.raises(ss.ConfigError, match=r"from the command line of script\.py"):
+            command(run)
 
 
 class Drifting(gym.Env):

@@ -15,6 +15,7 @@ from gymnasium import spaces
 
 from slipstream.assembly.features import list_features
 from slipstream.assembly.metrics import make_meter
+from slipstream.assembly.stored_program import restore_program
 from slipstream.assembly.truth_words import check_truth_words
 from slipstream.config import arguments
 from slipstream.config.contracts import Critics
@@ -62,6 +63,8 @@ def build_request(
     """Build the registry's request; `first` is the `env_index` of its first environment."""
     registrations.register(objects.registered)
     module_state.apply(objects.module_state)
+    if objects.module_state is None:
+        restore_program(run, objects)
     env = objects.env or run.env
     request = registry.BatchRequest(
         env=env,

@@ -64,7 +64,9 @@ class RecordedRun:
                 env = None
         elif place is not None and place != newest and place["import"]:
             env = restore_callables(self.directory, "env", place)
-        return run, replace(self.objects, env=env, description=description.read_description(segment["parts"]))
+        program = self.objects.program and replace(self.objects.program, record=segment["parts"].get("program", {}))
+        described = description.read_description(segment["parts"])
+        return run, replace(self.objects, env=env, description=described, program=program)
 
 
 def _apply_recorded_kernels(run: Run, parts: Json) -> Run:

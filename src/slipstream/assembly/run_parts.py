@@ -25,7 +25,7 @@ class RunParts:
         memory: the arrays of a row of the replay buffer.
         unused: a warning for each option that has no effect, by its name.
         initial_checksum: of the weights with which the run began.
-        program: the settings that the workers have taken from the user's program, and what identifies that.
+        program: what the run has taken from the user's program; see `program_settings.py`.
         network: the findings about the user's network; see `nets.own.examination`.
         may_be_real: the environment may be a machine, to which no action must be sent a second time.
     """

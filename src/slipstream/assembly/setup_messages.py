@@ -9,6 +9,7 @@ from slipstream.assembly import compute_path
 from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.features import Setup
 from slipstream.assembly.own_network import get_findings
+from slipstream.assembly.program_settings import name_setting
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.core import module_state
 from slipstream.envs.core.infos import has_action_mask
@@ -26,25 +27,14 @@ from slipstream.rollout import Environment
 from slipstream.system.process_state import has_read_arguments
 
 
-def add_module_messages(run: Run, setup: Setup) -> None:
+def add_module_messages(setup: Setup) -> None:
     """Say which settings of the environment's modules the workers share with the user's program."""
-    state = setup.objects.module_state
-    taken, left = module_state.apply(state)
-    if taken:
-        names = format_one_line(", ".join(taken))
-        setup.messages.append(f"the workers take {names} from this program; only env_kwargs are stored with the run")
+    if taken := module_state.apply(setup.objects.module_state):
+        setup.messages.append(
+            f"the workers take {format_one_line(', '.join(map(name_setting, taken)))} from this program"
+        )
     if has_read_arguments():
         setup.messages.append("the workers read this program's command line; only env_kwargs are stored with the run")
-    if left:
-        setup.warnings.append(
-            f"{format_one_line(', '.join(left))}: this program has another value than the workers, where the module's "
-            "own code sets it; if it is a setting, pass it in env_kwargs"
-        )
-    if run.backend == "process" and state and state.edited:
-        setup.warnings.append(
-            f"{', '.join(state.edited)}: the file has changed since this program imported it. Workers train the new "
-            "code, and this program evaluates the old; reload the module, or restart the program"
-        )
 
 
 def list_environment_warnings(run: Run, env: Environment) -> list[str]:

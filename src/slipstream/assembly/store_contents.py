@@ -134,7 +134,7 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
     if setup.objects.stand_in is not None:  # its masks only reserve the place of those that the program may send
         described = replace(described, has_masks=False)
     path = compute_path.choose(run, setup.objects, described)
-    setup_messages.add_module_messages(run, setup)
+    setup_messages.add_module_messages(setup)
     has_goals = described.goals or described.has_levels
     built = Built(
         run,
@@ -157,7 +157,7 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
         compiled=isinstance(path, Library),
         path=setup_messages.describe_computation(run, path),
         init=setup.start,
-        program=describe_program_settings(setup.objects),
+        program=describe_program_settings(setup.objects, _list_own_environments(run, setup.objects, env)),
         messages=[
             *setup_messages.describe_inputs(run, setup.objects, described),
             *setup.messages,
@@ -196,10 +196,14 @@ def _may_be_real(run: Run, objects: UserObjects) -> bool:
 
 def _fingerprint_environment(run: Run, objects: UserObjects, env: Environment) -> str | None:
     """The checksum of an environment that may be the user's own code."""
-    if not registry.find_family(objects.env or run.env).wraps:
-        return None
-    own = [env.env] if isinstance(env, Native) else getattr(env, "envs", None)
+    own = _list_own_environments(run, objects, env)
     return compute_fingerprint(own[0], callable(objects.env)) if own else None
+
+
+def _list_own_environments(run: Run, objects: UserObjects, env: Environment) -> list[object]:
+    if not registry.find_family(objects.env or run.env).wraps:
+        return []
+    return [env.env] if isinstance(env, Native) else list(getattr(env, "envs", ()))
 
 
 def copy_reward_model(run: Run, objects: UserObjects) -> bytes:

@@ -15,6 +15,7 @@ from typing import Any
 import cloudpickle
 
 from slipstream.assembly.network_source import IN_PYTHON, NetworkSource, choose_own_code, import_definition
+from slipstream.assembly.stored_program import add_restored_settings, open_program, restore_program, undo_restoration
 from slipstream.config import arguments
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.scenario_lists import identify_value
@@ -63,6 +64,7 @@ def collect_user_objects(
     env: Any, torso: Any, kwargs: dict[str, Any] | None = None, borrow: bool = False
 ) -> UserObjects:
     """Collect a new run's callables, and the environments that this process has registered."""
+    undo_restoration()
     factory = None if isinstance(env, str) else resolve_environment(env, kwargs, borrow)
     return UserObjects(
         factory, torso, registrations.list_user_registrations(), module_state=module_state.capture(factory or env)
@@ -82,9 +84,20 @@ def find_unsendable(objects: UserObjects, **others: object) -> str:
 
 
 def capture_modules(run: Run, objects: UserObjects) -> UserObjects:
-    """Return the objects with the current module settings of a resumed run's environment."""
+    """Return the objects with the module settings of a stored run's environment; raises as `restore_program`."""
+    restore_program(run, objects)
     env = objects.env.place["import"] if isinstance(objects.env, Remembered) else objects.env or run.env
-    return capture_further_modules(replace(objects, module_state=module_state.capture(env)), run.base, run.against)
+    state = add_restored_settings(module_state.capture(env), run, objects)
+    return capture_further_modules(replace(objects, module_state=state), run.base, run.against)
+
+
+def require_imported_code(backend: str, objects: UserObjects) -> None:
+    """Raise ConfigError if worker processes would import other code than this program has."""
+    if backend == "process" and objects.module_state is not None and objects.module_state.edited:
+        raise ConfigError(
+            f"{', '.join(objects.module_state.edited)}: the file has changed since this program imported it, so "
+            "workers would run other code; reload the module with importlib.reload, or restart the program"
+        )
 
 
 def capture_further_modules(objects: UserObjects, *names: object) -> UserObjects:
@@ -201,6 +214,7 @@ def load_user_objects(
     """
     directory = checkpoint.find_run_directory(Path(run))
     known = getattr(run, "given", None) or UserObjects()
+    program = open_program(directory)
     registrations.read(directory)
     env = registry.find(env) if isinstance(env, str) else resolve_environment(env, borrow=once)
     made = UserObjects(
@@ -213,6 +227,7 @@ def load_user_objects(
         anchors=known.anchors,
         base=known.base,
         base_sample=read_base_sample(directory),
+        program=program,
     )
     try:
         told = json.loads((directory / FILE).read_text(encoding="utf-8"))

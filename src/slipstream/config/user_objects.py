@@ -6,14 +6,26 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
+SettingKey = tuple[str, str, str]  # the module, the class (empty for the module's own) and the name
+
 
 @dataclass(frozen=True)
 class ModuleState:
-    """Pickled values by module, class (empty for the module's own) and name; `origin` identifies their process."""
+    """Pickled values of modules; `origin` identifies their process."""
 
     origin: str
-    values: dict[tuple[str, str, str], bytes]
+    values: dict[SettingKey, bytes]
     edited: tuple[str, ...] = ()  # modules whose files have changed since that process imported them
+    chosen: frozenset[SettingKey] = frozenset()  # those that the program has set
+    working: frozenset[SettingKey] = frozenset()  # those that the simulator changes as it runs, such as a cache
+
+
+@dataclass(frozen=True)
+class StoredProgram:
+    """A stored run's `RunParts.program`. The modules that were `imported` when it was opened are the caller's."""
+
+    record: dict[str, Any]
+    imported: frozenset[str]
 
 
 @dataclass(frozen=True)
@@ -70,6 +82,7 @@ class UserObjects:
         against: the controller or the policy that `against` was given.
         is_local: only the calling process has the simulator or the controller as its program has set them up.
         anchors: the controllers of `pool.anchors` that were given as objects, by their names there.
+        program: what the program that began a stored run had set.
     """
 
     env: str | Callable[..., Any] | None = None
@@ -94,3 +107,4 @@ class UserObjects:
     base_sample: ControllerSample | None = None
     is_local: bool = False
     anchors: dict[str, Callable[..., Any]] = field(default_factory=dict)
+    program: StoredProgram | None = None

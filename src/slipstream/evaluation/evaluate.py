@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Any, NamedTuple, ParamSpec
 
 from slipstream.assembly.network_source import choose_own_code
-from slipstream.assembly.program_settings import explain_other_program
 from slipstream.config.machine import use_one_thread
 from slipstream.config.run import Run
 from slipstream.config.scenario_lists import (
@@ -170,7 +169,7 @@ def evaluate(
     evaluation = _summarize_request(request, played, place)
     warnings = [*played.warnings, evaluation.warning]
     warnings += warn_of_overridden_arguments("env_kwargs", env_kwargs or {}, list_scenarios(ours.run, ours.objects))
-    warnings += _list_warnings(played.test, evaluation, has_own_env=env is None)
+    warnings += _list_warnings(played.test, evaluation)
     for text in filter(None, warnings):
         print(f"warning: {text}", file=sys.stderr)
     return replace(evaluation, warning="\n".join(filter(None, warnings)))
@@ -258,7 +257,7 @@ def _summarize_request(request: Request, played: _Played, place: str) -> Evaluat
     return add_fixed_matches(evaluation, ours, test.schedule, request.home) if request.is_game else evaluation
 
 
-def _list_warnings(test: AskedEpisodes, evaluation: Evaluation, has_own_env: bool) -> list[str]:
+def _list_warnings(test: AskedEpisodes, evaluation: Evaluation) -> list[str]:
     """List what qualifies the figures; an entry may be empty."""
     ours = test.ours
     policy = ours.policy
@@ -266,8 +265,6 @@ def _list_warnings(test: AskedEpisodes, evaluation: Evaluation, has_own_env: boo
     warnings = []
     if ours.run.robust:
         warnings.append(f"these episodes have the perturbations of robust: {describe_ranges(ours.run.robust)}")
-    if policy is not None and has_own_env:
-        warnings.append(explain_other_program(policy.program))
     warnings += yardstick.list_metric_errors(episodes)
     warnings += [test.control.objection, *list_caveats(evaluation)]
     if any(episode.was_clipped for episode in episodes):

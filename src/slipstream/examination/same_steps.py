@@ -72,7 +72,7 @@ def may_compare(run: Run, objects: UserObjects, facts: Facts) -> bool:
         return False
     if run.exclusive or run.max_envs or run.waits or facts.waits or facts.conflict or facts.costly_copies:
         return False
-    if objects.module_state is not None and objects.module_state.edited:  # the run warns that workers have new code
+    if objects.module_state is not None and objects.module_state.edited:  # the run is refused
         return False
     return "step_seconds" not in facts.unmeasured and facts.call_seconds < MAX_SECONDS
 

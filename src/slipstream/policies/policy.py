@@ -79,7 +79,6 @@ class Policy:
         self.steps, self.version = int(loaded.state["steps"]), int(loaded.state["version"])
         self.training_returns: list[float] = loaded.state.get("returns", [])  # the last ones, of a checkpoint
         self._recent_returns = checkpoint.unpack_returns(loaded.state)
-        self.program: Json = loaded.state.get("parts", {}).get("program", {})  # see `RunParts`
         self.description = description.read_description(loaded.state.get("parts", {})) or get_description(run, objects)
         self.env: Any = make_stand_in(run, self.description)
         self.kind = make_policy_kind(run)

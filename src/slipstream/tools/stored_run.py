@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import json
 import os
-import warnings
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from slipstream.assembly.program_settings import explain_other_program
-from slipstream.assembly.user_objects import capture_modules, load_user_objects, override_env_kwargs
+from slipstream.assembly.stored_program import require_same_settings
+from slipstream.assembly.user_objects import (
+    capture_modules,
+    load_user_objects,
+    override_env_kwargs,
+    require_imported_code,
+)
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import EXTERNAL, LocalValue, Run, UserObjects
 from slipstream.config.values import Json
@@ -61,10 +65,11 @@ def restore_objects(
 
 
 def capture_program(loaded: checkpoint.Loaded, objects: UserObjects) -> UserObjects:
-    """Add the settings of this program's modules, and warn if training had others."""
-    objects = capture_modules(run_from_dict(loaded.state["config"]), objects)
-    if other_program := explain_other_program(loaded.state["parts"].get("program")):
-        warnings.warn(other_program, stacklevel=3)
+    """Add the settings of this program's modules; raises ConfigError if they or its code are not the run's."""
+    run = run_from_dict(loaded.state["config"])
+    objects = capture_modules(run, objects)
+    require_imported_code(run.backend, objects)
+    require_same_settings(objects)
     return objects
 
 

@@ -14,7 +14,12 @@ from typing import NamedTuple
 
 from slipstream.assembly.features import list_features
 from slipstream.assembly.network_source import choose_own_code
-from slipstream.assembly.user_objects import load_user_objects, override_env_kwargs
+from slipstream.assembly.user_objects import (
+    capture_modules,
+    load_user_objects,
+    override_env_kwargs,
+    require_imported_code,
+)
 from slipstream.config.argument_values import are_same
 from slipstream.config.arguments import External, separate_arguments
 from slipstream.config.env_indices import count_open_envs
@@ -154,6 +159,7 @@ def finalize_plan(plan: Plan, objects: UserObjects, launcher: Launcher | None) -
     Raises:
         ConfigError: the options are invalid.
     """
+    require_imported_code(plan.run.backend, objects)
     if plan.run.cluster:
         plan = resolve_again(plan, cores=join_cluster(plan.run, plan.request.fixed.get("workers")))
         plan = replace(plan, run=replace(plan.run, workers=plan.run.workers or plan.machine.cores))
@@ -273,6 +279,7 @@ def reopen_run(
         objects = replace(load_user_objects(run, env, torso), against=given.against)
         objects = replace(objects, anchors=objects.anchors | given.anchors)
         objects = _restore_base(base, objects, restore_inputs(ledger)[0].stated.get("base", ""))
+        objects = _capture_program(load_config(directory / "config.yaml"), objects, settings)
         _check_stored_base(directory, objects)
         return Pending(_reopen_budget(directory, ledger, objects, settings, segments))
 
@@ -284,7 +291,7 @@ def reopen_run(
     if "against" in settings or given.against.value is not None:
         objects = replace(objects, against=given.against)
     objects = replace(objects, anchors=objects.anchors | given.anchors)
-    objects = _restore_base(base, objects, old.base)
+    objects = _capture_program(old, _restore_base(base, objects, old.base), settings)
     _check_stored_base(directory, objects)
     _merge_unstored_arguments(old, settings)
     _check_changed_matches(directory, old, objects, settings)
@@ -296,6 +303,12 @@ def reopen_run(
     segments.resume(directory, objects, settings)
     _open_pool(segments.session.context.run, objects, segments)
     return Pending(segments)
+
+
+def _capture_program(run: Run, objects: UserObjects, settings: Json) -> UserObjects:
+    objects = capture_modules(run, objects)
+    require_imported_code(settings.get("backend", run.backend), objects)
+    return objects
 
 
 def _check_changed_matches(directory: Path, old: Run, objects: UserObjects, settings: Json) -> None:

@@ -2,166 +2,172 @@
 
 from __future__ import annotations
 
-import ast
 import enum
-import functools
 import importlib
 import inspect
 import os
 import pickle
 import secrets
-import sys
-import sysconfig
+from collections import deque
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
-from pathlib import Path
 from types import ModuleType
-from typing import Any
 
 import cloudpickle
-import gymnasium as gym
 
 from slipstream.config.script import SCRIPT_MODULES
-from slipstream.config.user_objects import ModuleState
+from slipstream.config.user_objects import ModuleState, SettingKey
 from slipstream.envs.core.edited_modules import is_edited
 from slipstream.envs.core.generators import GENERATORS
-from slipstream.envs.core.instances import Instance, is_instance, list_layers
+from slipstream.envs.core.instances import is_instance
+from slipstream.envs.core.module_source import ALWAYS, read_source
+from slipstream.envs.core.program_edits import find_program_edits
+from slipstream.envs.core.user_modules import ReachedCode, find_reached_code, is_users_module
 
 PROCESS = secrets.token_hex(8)
-STANDARD = sysconfig.get_paths()["stdlib"]
-_applied: dict[str, tuple[list[str], list[str]]] = {}  # by origin
+_applied: dict[str, dict[SettingKey, object]] = {}  # by origin
 
 
-def capture(env: object) -> ModuleState:
-    """The public values of the modules that an environment's code reaches; of installed ones only the constants."""
-    return _capture_modules(find_user_modules(env))
+def identify_process() -> str:
+    """Return `ModuleState.origin`."""
+    return f"{PROCESS}:{os.getpid()}"
+
+
+def capture(*things: object) -> ModuleState:
+    """The settings of the modules that an environment's code reaches; of installed ones only the constants."""
+    return extend(ModuleState(identify_process(), {}), things)
 
 
 def extend(state: ModuleState, things: Iterable[object]) -> ModuleState:
-    """Add the values of the further modules that these things reach, such as controllers and metrics."""
+    """Add the settings of the further modules that these things reach, such as controllers and metrics."""
+    reached = find_reached_code(things)
     known = {module for module, _, _ in state.values}
-    reached = {module.__name__: module for thing in things for module in find_user_modules(thing)}
-    more = _capture_modules([module for name, module in reached.items() if name not in known])
-    return replace(state, values=state.values | more.values, edited=tuple(dict.fromkeys(state.edited + more.edited)))
-
-
-def _capture_modules(modules: list[ModuleType]) -> ModuleState:
-    values = {}
+    modules = [module for name, module in reached.modules.items() if name not in known]
+    if not modules:
+        return state
+    authors = _Authors(reached)
+    values = dict(state.values)
+    chosen = set(state.chosen)
+    working = set(state.working)
     for module in modules:
-        classes = {n: c for n, c in vars(module).items() if inspect.isclass(c) and c.__module__ == module.__name__}
-        for owner, place in {"": module, **classes}.items():
-            for name, value in () if isinstance(place, enum.EnumMeta) else list(vars(place).items()):
-                if not name.startswith("_") and (name.isupper() or is_users_module(module)) and _is_setting(value):
-                    with suppress(Exception):  # a connection or a lock belongs to its process
-                        values[module.__name__, owner, name] = cloudpickle.dumps(value)
-    edited = tuple(module.__name__ for module in modules if is_users_module(module) and is_edited(module))
-    return ModuleState(f"{PROCESS}:{os.getpid()}", values, edited)
+        is_users = is_users_module(module)
+        for key, value in list_variables(module):
+            is_chosen = authors.is_chosen(module, key, value)
+            if not is_chosen and not (_is_setting(key[2], value, is_users) and authors.is_shared(module, key, value)):
+                continue
+            with suppress(Exception):  # a connection or a lock belongs to its process
+                values[key] = cloudpickle.dumps(value)
+                if is_chosen:
+                    chosen.add(key)
+                elif key[2] in authors.mutated:
+                    working.add(key)
+    edited = (*state.edited, *(module.__name__ for module in modules if is_users_module(module) and is_edited(module)))
+    return replace(
+        state, values=values, chosen=frozenset(chosen), working=frozenset(working), edited=tuple(dict.fromkeys(edited))
+    )
 
 
-def is_users_module(module: ModuleType) -> bool:
-    """Tell whether a module is a file of the user's, rather than an installed one."""
-    file = vars(module).get("__file__") or ""
-    installed = "-packages" in file or file.startswith(STANDARD) or module.__name__.partition(".")[0] == "slipstream"
-    return file.endswith(".py") and not installed and not _is_distributed(module.__name__, Path(file))
+def list_variables(module: ModuleType) -> Iterator[tuple[SettingKey, object]]:
+    """List those of a module and of its classes."""
+    classes = {n: c for n, c in vars(module).items() if inspect.isclass(c) and c.__module__ == module.__name__}
+    for owner, place in {"": module, **classes}.items():
+        if not isinstance(place, enum.EnumMeta):
+            yield from (((module.__name__, owner, name), value) for name, value in list(vars(place).items()))
 
 
-def _is_distributed(name: str, file: Path) -> bool:
-    """Tell whether pip has installed a module, into any folder: a distribution there lists its file."""
-    depth = name.count(".") + (file.name == "__init__.py")
-    if depth >= len(file.parents):
+def _is_setting(name: str, value: object, is_users: bool) -> bool:
+    if name.startswith("_") or not (is_users or name.isupper()):
         return False
-    folder = file.parents[depth]
-    return file.relative_to(folder).as_posix() in _list_distributed_files(folder)
-
-
-@functools.cache
-def _list_distributed_files(folder: Path) -> frozenset[str]:
-    files: set[str] = set()
-    for record in folder.glob("*.dist-info/RECORD"):
-        with suppress(OSError):
-            files.update(line.partition(",")[0] for line in record.read_text("utf-8", "replace").splitlines())
-    return frozenset(files)
-
-
-def _is_setting(value: object) -> bool:
     if inspect.isfunction(value) or inspect.isclass(value):
         return value.__module__ in SCRIPT_MODULES  # the script has put its own there
     return not (isinstance(value, (ModuleType, *GENERATORS)) or hasattr(type(value), "__get__") or is_instance(value))
 
 
-def find_user_modules(env: object) -> list[ModuleType]:
-    """The user's modules that an environment refers to, directly or not, and the modules of environment classes."""
-    modules, seen, todo = {}, {}, [env]
-    while todo:
-        if id(thing := todo.pop()) in seen:
-            continue
-        seen[id(thing)] = thing
-        if inspect.isclass(thing) or inspect.isfunction(thing) or inspect.ismodule(thing):
-            name = thing.__name__ if inspect.ismodule(thing) else thing.__module__
-            if name not in SCRIPT_MODULES and (module := sys.modules.get(name)) is not None:
-                if is_users_module(module) or (inspect.isclass(thing) and hasattr(thing, "step")):
-                    modules[name] = module
-                if not is_users_module(module):
-                    continue
-        with suppress(Exception):  # such as a proxy that raises for any attribute
-            todo += _list_references(thing)
-    return list(modules.values())
+class _Authors:
+    """Tells the values that the program has set from those that the simulator's own code sets as it runs."""
+
+    def __init__(self, reached: ReachedCode) -> None:
+        self.sources = {name: read_source(module) for name, module in reached.modules.items()}
+        self.program = find_program_edits({str(vars(module).get("__file__")) for module in reached.modules.values()})
+        self.used = reached.list_names() | {ALWAYS}
+        mutators = (item for source in self.sources.values() for item in source.mutators.items())
+        self.mutated = {name for name, functions in mutators if functions & self.used}
+
+    def is_chosen(self, module: ModuleType, key: SettingKey, value: object) -> bool:
+        """Tell whether the program has set a variable, itself or through a function of the module."""
+        _, owner, name = key
+        source = self.sources[module.__name__]
+        binders = source.binders.get((bool(owner), name), set())
+        is_log = name in self.mutated and isinstance(value, list | set | deque)
+        is_counter = name in source.counters and bool(binders & self.used)
+        if is_log or is_counter or not _may_be_chosen(module, name, value):
+            return False
+        is_literal = (owner, name) in source.literals
+        if is_literal and _equals_literal(value, source.literals[owner, name]):
+            return False
+        if self.program.has_set(find_owner(module, key), name, value):
+            return True
+        if binders & self.used or name in self.mutated:
+            return False
+        if (binders | source.mutators.get(name, set())) & self.program.called:
+            return True
+        return is_literal and _is_setting(name.lstrip("_"), value, is_users_module(module))
+
+    def is_shared(self, module: ModuleType, key: SettingKey, value: object) -> bool:
+        """Tell whether workers get a value. Each has its own counters, flags, ports and temporary folders."""
+        _, owner, name = key
+        source = self.sources[module.__name__]
+        if source.binders.get((bool(owner), name), set()) & self.used:
+            return False
+        return not ((owner, name) in source.computed and isinstance(value, int | str | os.PathLike))
 
 
-def _list_references(thing: Any) -> Iterator[object]:
-    if isinstance(thing, str):  # an id, or module:Name
-        spec = gym.registry.get(thing.rpartition(":")[2])
-        entry = spec.entry_point if spec is not None else thing
-        module, _, name = str(entry).partition(":")
-        yield entry if callable(entry) else vars(sys.modules[module])[name]
-    elif isinstance(thing, Instance):
-        yield from map(type, list_layers(thing.env))
-    elif isinstance(thing, functools.partial):
-        yield from (thing.func, *thing.args, *thing.keywords.values())
-    elif inspect.ismethod(thing):
-        yield from (thing.__func__, thing.__self__)
-    elif inspect.isfunction(thing):
-        codes = [thing.__code__]
-        for code in codes:
-            codes += filter(inspect.iscode, code.co_consts)
-            yield from (
-                *code.co_consts,
-                *map(thing.__globals__.get, code.co_names),
-                *map(sys.modules.get, code.co_names),
-            )
-        yield from (cell.cell_contents for cell in thing.__closure__ or ())
-    elif inspect.isclass(thing):
-        yield from (*thing.__mro__, *vars(thing).values())
-    elif inspect.ismodule(thing):
-        yield from vars(thing).values() if thing.__name__ not in SCRIPT_MODULES else ()
-    elif isinstance(thing, property | staticmethod | classmethod):
-        yield thing.fget if isinstance(thing, property) else thing.__func__
-    else:
-        yield type(thing)
+def _may_be_chosen(module: ModuleType, name: str, value: object) -> bool:
+    """A definition that is still in its place is not, and each worker seeds its own generators."""
+    if inspect.isfunction(value):
+        return (value.__code__.co_filename, value.__name__) != (vars(module).get("__file__"), name)
+    if inspect.isclass(value):
+        return (value.__module__, value.__name__) != (module.__name__, name)
+    return not (name.startswith("__") or isinstance(value, (ModuleType, *GENERATORS)) or is_instance(value))
 
 
-def apply(state: ModuleState | None) -> tuple[list[str], list[str]]:
-    """Set the captured module values in this process, once. Return the names that were set, and those that were not."""
-    if state is None or state.origin == f"{PROCESS}:{os.getpid()}":
-        return [], []
+def _equals_literal(value: object, literal: object) -> bool:
+    with suppress(Exception):  # arrays have no truth value
+        return (value == literal) is True
+    return False
+
+
+def find_owner(module: ModuleType, key: SettingKey) -> object:
+    """Return the module, or its class, that has a variable."""
+    return vars(module)[key[1]] if key[1] else module
+
+
+def set_variable(key: SettingKey, value: object) -> object:
+    """Set a variable of an imported module, and return the value that it had."""
+    owner = find_owner(importlib.import_module(key[0]), key)
+    own = vars(owner).get(key[2], ...)
+    if type(own) is type(value) is dict:  # other names may refer to it
+        before = own.copy()
+        own.clear()
+        own.update(value)
+        return before
+    setattr(owner, key[2], value)
+    return own
+
+
+def apply(state: ModuleState | None) -> dict[SettingKey, object]:
+    """Set the captured values in this process, once. Return the module's own values that they have replaced."""
+    if state is None or state.origin == identify_process():
+        return {}
     if state.origin not in _applied:
-        taken, left = _applied[state.origin] = [], []
+        replaced = _applied[state.origin] = {}
         for key, data in state.values.items():
             with suppress(Exception):  # a module that this process cannot import is not in use here
-                module = importlib.import_module(key[0])
-                owner, name = vars(module)[key[1]] if key[1] else module, key[2]
-                value, own = pickle.loads(data), vars(owner).get(name, ...)
-                if _is_equal(value, own):
-                    continue
-                if keeps := _is_process_state(module, key[1], name, value):
-                    pass
-                elif type(own) is type(value) is dict:  # other names may refer to it
-                    own.clear()
-                    own.update(value)
-                else:
-                    setattr(owner, name, value)
-                (left if keeps else taken).append(".".join(filter(None, key)))
+                own = vars(find_owner(importlib.import_module(key[0]), key)).get(key[2], ...)
+                value = pickle.loads(data)
+                if not _is_equal(value, own):
+                    replaced[key] = set_variable(key, value)
     return _applied[state.origin]
 
 
@@ -170,31 +176,3 @@ def _is_equal(sent: object, own: object) -> bool:
         if type(sent) is type(own) and (sent == own) is True:
             return True
     return bool(cloudpickle.dumps(sent) == cloudpickle.dumps(pickle.loads(cloudpickle.dumps(own))))
-
-
-def _is_process_state(module: ModuleType, owner: str, name: str, value: object) -> bool:
-    """Whether the module's own code decides a value, as it does a counter, a flag, a port or a temporary folder."""
-    try:
-        tree = ast.parse(inspect.getsource(module))
-    except (OSError, TypeError):
-        return False
-    for node in ast.walk(tree):
-        if isinstance(node, ast.Global) and not owner and name in node.names:
-            return True
-        stored = isinstance(node, ast.Attribute) and node.attr == name and isinstance(node.ctx, ast.Store)
-        if owner and stored and ast.unparse(node) != f"self.{name}":
-            return True
-    body = next((node.body for node in tree.body if isinstance(node, ast.ClassDef) and node.name == owner), tree.body)
-    statements = (node for node in body if isinstance(node, ast.Assign | ast.AnnAssign))
-    assigned = (expression for node in statements for target, expression in _list_assignments(node) if target == name)
-    computed = any(isinstance(node, ast.Call) for expression in assigned for node in ast.walk(expression))
-    return computed and isinstance(value, int | str | os.PathLike)
-
-
-def _list_assignments(node: ast.Assign | ast.AnnAssign) -> Iterator[tuple[str, ast.AST]]:
-    """Each name that a statement binds, with its expression."""
-    for target in node.targets if isinstance(node, ast.Assign) else [node.target]:
-        names = target.elts if isinstance(target, ast.Tuple) else [target]
-        value = node.value or ast.Constant(None)
-        values = value.elts if isinstance(value, ast.Tuple) and len(names) > 1 else [value] * len(names)
-        yield from zip(map(ast.unparse, names), values, strict=False)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from slipstream.migrations import Stored
+from slipstream.migrations import Json, Stored
 from slipstream.migrations.format_5 import options, verdicts, weights
 
 RND_MEANS = 2  # the last numbers among the moments of a run with RND
@@ -17,6 +17,7 @@ def lift_checkpoint(stored: Stored) -> None:
     if not config.get("mixed_moves"):
         state["has_pure_moves"] = True
     options.restore_keys(config, stored.related)
+    _lift_program(state.get("parts", {}).get("program", {}))
     if "proof" in state:
         verdicts.rename_outcomes(state["proof"])
     weights.convert_flat_weights(stored)
@@ -34,8 +35,17 @@ def lift_segment(stored: Stored) -> None:
     segment["slipstream"] = version if "commit" in version else release
     segment.setdefault("machine", {})
     segment.setdefault("given", {name: {"import": None, "defined": "a callable"} for name in segment["callables"]})
+    _lift_program(segment.get("parts", {}).get("program", {}))
     options.restore_keys(segment["config"], stored.related)
     options.lift_run(segment["config"], options.get_shape(stored))
+
+
+def _lift_program(program: Json) -> None:
+    """Only the names of the settings were stored, among two descriptions in words."""
+    names = program.pop("settings", ())
+    if names:
+        program["values"] = {name: {"is_chosen": True} for name in names if " " not in name}
+        program["is_local"] = any(name.startswith("changes to ") for name in names)
 
 
 def lift_policy_file(stored: Stored) -> None:

@@ -82,6 +82,7 @@ class Context:
         seconds_before, first_step: training time of such segments, and the step at which the first began.
         environment_changed: returns are not comparable with those of the checkpoint.
         episodes_restart: the change concerns the environments of training, not only those of evaluations.
+        has_other_rewards: it concerns their steps, not only the length of their episodes.
         drops_open_episodes: the workers begin new episodes, although the environment is the same.
         facts: what was measured before a new run whose configuration is derived.
         signals: the names of the stop signals that have arrived.
@@ -102,6 +103,7 @@ class Context:
     first_step: int = 0
     environment_changed: bool = False
     episodes_restart: bool = False
+    has_other_rewards: bool = False
     drops_open_episodes: bool = False
     facts: Facts | None = None
     signals: list[str] = field(default_factory=list)

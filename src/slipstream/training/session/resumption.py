@@ -6,14 +6,16 @@ from contextlib import suppress
 from pathlib import Path
 
 from slipstream.assembly.own_network import check_same_network
-from slipstream.assembly.program_settings import explain_other_program
+from slipstream.assembly.program_settings import list_changed_settings
 from slipstream.assembly.updates import make_kl_control
 from slipstream.assembly.user_objects import locate_callables, write_user_objects
+from slipstream.config.argument_values import are_same
 from slipstream.config.files import list_differences, run_from_dict, save_config
 from slipstream.config.registry import find_algorithm
+from slipstream.config.scenario_lists import select_split
 from slipstream.config.values import Json
 from slipstream.envs import description
-from slipstream.envs.core import fingerprint
+from slipstream.envs.core.fingerprint import fingerprints_differ
 from slipstream.envs.space_changes import list_space_changes
 from slipstream.errors import ConfigError
 from slipstream.evaluation.earlier_decision import suspend_outdated_proof
@@ -21,10 +23,11 @@ from slipstream.experience.replay_buffer.buffer import refill
 from slipstream.migrations.backup import describe_migration
 from slipstream.store import checkpoint, step_size
 from slipstream.store.checkpoint import Loaded
-from slipstream.store.segments_file import read_segments
+from slipstream.store.segments_file import ENVIRONMENT_START, read_segments
 from slipstream.system.files import replace_path
 from slipstream.training.session.context import Context
 from slipstream.training.session.start import Start, begin_recording
+from slipstream.warning import warn
 
 
 class Resumption(Start):
@@ -91,6 +94,8 @@ class Resumption(Start):
         values: Json = {}
         if begins_new_episodes(self.context):
             values["episodes_restart"] = True
+        if self.context.has_other_rewards:
+            values[ENVIRONMENT_START] = self.loaded.state["steps"]
         if self.context.run.recorded and self._needs_checkpoint():
             values["checkpoint"] = self.loaded.path.name
             values["states"] = {index: file.name for index, file in self.states.items()}
@@ -107,7 +112,7 @@ class Resumption(Start):
 
 
 def compare_environments(context: Context, loaded: Loaded, changes: list[str]) -> None:
-    """Set `environment_changed` and `episodes_restart`, and add to `changes` what the options do not show.
+    """Note in the context how the environment has changed, and add to `changes` what the options do not show.
 
     Raises:
         ConfigError: the policy cannot act in the new environment.
@@ -118,23 +123,37 @@ def compare_environments(context: Context, loaded: Loaded, changes: list[str]) -
         raise ConfigError(f"env: it has {now}, but the run was trained with {was}; start a new run instead")
     if was is not None and now is not None:
         for warning in list_space_changes(was, now):
-            context.log("warning", warning)
-    if context.previous is None and (other_program := explain_other_program(before.get("program"))):
-        context.parts.warnings.append(other_program)
+            warn("learning", warning, to=context.log)
     # `changes` are against config.yaml, which is ahead of the checkpoint if the last segment was killed early.
-    since = list_differences(run_from_dict(loaded.state["config"]), context.run)
-    options = {change.partition(":")[0] for change in (*changes, *since)}
-    context.episodes_restart = bool(options & {"env_kwargs", "time_limit", "scenarios"})
-    if context.previous is None and not context.episodes_restart:
-        objects = locate_callables(context.objects)
-        unknown = "env" in objects and not (context.directory / "given.json").exists() and not before.get("fingerprint")
-        if unknown or fingerprint.fingerprints_differ(before.get("fingerprint"), context.parts.fingerprint):
-            context.episodes_restart = True
-            name = objects.get("env", {}).get("defined", context.run.env)
-            changes.append(f"env: {name} differs in its code or settings from the environment trained so far")
-    context.environment_changed = context.episodes_restart or bool(
-        options & {"evaluate_env_kwargs", "evaluate_time_limit"}
-    )
+    old = run_from_dict(loaded.state["config"])
+    options = {change.partition(":")[0] for change in (*changes, *list_differences(old, context.run))}
+    has_other_list = not are_same(select_split(old, "train").scenarios, select_split(context.run, "train").scenarios)
+    context.has_other_rewards = "env_kwargs" in options or has_other_list
+    if context.previous is None and not context.has_other_rewards:
+        edit = _describe_edit(context, before, has_other_limit="time_limit" in options)
+        if edit:
+            context.has_other_rewards = True
+            changes.append(edit)
+    context.episodes_restart = context.has_other_rewards or "time_limit" in options
+    has_other_test = bool(options & {"evaluate_env_kwargs", "evaluate_time_limit", "scenarios"})
+    context.environment_changed = context.episodes_restart or has_other_test
+
+
+def _describe_edit(context: Context, before: Json, has_other_limit: bool) -> str:
+    """Describe a change of the environment that no option shows; empty if there is none."""
+    objects = locate_callables(context.objects)
+    name = objects.get("env", {}).get("defined", context.run.env)
+    text = f"env: {name} differs in its code or settings from the environment trained so far"
+    was = before.get("program", {})
+    now = context.parts.program
+    if "code" in was and (settings := list_changed_settings(was["values"], now["values"])):
+        return f"{text}: {', '.join(settings)}"
+    if fingerprints_differ(was.get("code"), now["code"]):
+        return text
+    if has_other_limit:  # its wrapper is part of the fingerprint
+        return ""
+    is_unknown = "env" in objects and not (context.directory / "given.json").exists() and not before.get("fingerprint")
+    return text if is_unknown or fingerprints_differ(before.get("fingerprint"), context.parts.fingerprint) else ""
 
 
 def begins_new_episodes(context: Context) -> bool:
@@ -145,9 +164,11 @@ def begins_new_episodes(context: Context) -> bool:
 def get_saved_states(context: Context, loaded: Loaded) -> dict[int, Path]:
     """The state that each process continues from.
 
-    In a changed environment only learners have one: a worker's holds the rewards of its open episodes, and all
-    attributes of a vectorized environment, its old arguments among them.
+    None has one in a changed environment: a learner's holds the replay buffer, and a worker's the rewards of its open
+    episodes and all attributes of a vectorized environment, its old arguments among them.
     """
+    if context.has_other_rewards:
+        return {}
     workers = context.run.worker_count
     first = workers if begins_new_episodes(context) else 0
     return {index: file for index, file in loaded.get_worker_states(workers).items() if index >= first}
@@ -155,7 +176,7 @@ def get_saved_states(context: Context, loaded: Loaded) -> dict[int, Path]:
 
 def refill_buffer(context: Context, states: dict[int, Path]) -> None:
     """Restore the replay buffer from the learner's state, if the checkpoint has it."""
-    if not context.store.layout.replay[0]:
+    if not context.store.layout.replay[0] or context.has_other_rewards:
         return
     file = states.get(context.run.worker_count)
     saved = checkpoint.read_part(file)[1] if file else {}
@@ -180,6 +201,8 @@ def continue_from(context: Context, loaded: Loaded, quiet: bool) -> None:
         best = context.directory / "checkpoints" / checkpoint.BEST
         kept = best.with_name(f"{checkpoint.BEST}-until-{state['steps']}")
         text = "the environment has changed: mean return, targets and the best evaluation start again"
+        if context.has_other_rewards and context.store.layout.replay[0]:
+            text += "; the replay buffer starts empty"
         if best.exists() and not kept.exists():
             replace_path(best, kept)
             text += f"; the best policy so far is {kept}"

@@ -18,7 +18,7 @@ from zlib import crc32
 
 from slipstream.config.files import run_to_dict, write_file
 from slipstream.config.user_objects import UserObjects
-from slipstream.envs.core.module_state import find_user_modules
+from slipstream.envs.core.user_modules import find_user_modules
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError
 from slipstream.store.checkpoint import list_checkpoints
 from slipstream.system.clock import read_clock
