@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib
 import sys
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -207,3 +208,25 @@ def test_the_replay_buffer_holds_no_reward_of_another_environment(import_market:
     assert resume() == {5}
     assert resume(env=lambda extra: gym.wrappers.TransformReward(market.Market(extra), lambda r: 2 * r)) == {10}
     assert resume(env=lambda extra: gym.wrappers.TransformReward(market.Market(extra), lambda r: 3 * r)) == {15}
+
+
+@pytest.mark.trains
+def test_the_arguments_of_a_later_call_are_played_or_refused(import_market: Importer) -> None:
+    market = import_market()
+    options = QUICK | {"run": "run", "resume": True, "algorithm": "a3c", "total_steps": 50}
+    first = ss.train(partial(market.Market, extra=1), **options)
+    assert ss.train(partial(market.Market, extra=1), **options).steps == first.steps
+    with pytest.raises(ss.ConfigError, match="without these changes: the code or the settings of env"):
+        ss.train(partial(market.Market, extra=2), **options)
+    with pytest.raises(ss.ConfigError, match="the partial has another extra"):
+        ss.judge("run", env=partial(market.Market, extra=2))
+    options |= {"run": "other", "scenarios": [{"env_kwargs": {"extra": 5}}, {}], "env_kwargs": {"extra": 1}}
+    ss.train(market.Market, **options)
+    for command in (ss.evaluate, partial(ss.resume, total_steps=500)):
+        with pytest.raises(ss.ConfigError, match="extra=3 would not be played in 1 of the 2 scenarios"):
+            command("other", env_kwargs={"extra": 3})
+    ss.resume("run", env=market.Market, env_kwargs={"extra": 3}, total_steps=150, show="none")
+    assert ss.resume("run", env=partial(market.Market, extra=4), total_steps=300, show="none").mean_return == 5
+    market.PRICE = 2
+    with pytest.raises(ss.ConfigError, match=r"without these changes: own_market\.PRICE"):
+        ss.train(market.Market, **options)

@@ -201,7 +201,6 @@ def test_another_class_gets_only_the_arguments_that_it_has_parameters_for(tmp_pa
         with pytest.warns(UserWarning, match="Detailed does not get the run's fitted"):
             assert ss.evaluate(subject, 2, env=Detailed, env_kwargs={"building": "school"}).mean == 4 * 7
         assert ss.evaluate(subject, 2, env=Surrogate).mean == 4 * 3
-    with pytest.warns(UserWarning, match="the run's length=4 replaces that of the partial"):
-        ss.evaluate(run, 2, env=partial(Surrogate, length=9))
+    assert ss.evaluate(run, 2, env=partial(Surrogate, length=9)).mean == 9 * 3
     assert ss.evaluate(run, 2, env=Surrogate()).env_kwargs == {}
     assert list_keywords(lambda **any_name: None) is None

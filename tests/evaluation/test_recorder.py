@@ -174,11 +174,12 @@ def test_a_scenario_counts_once_whatever_its_seeds(weeks: int, outcome: str) -> 
     assert (compared.outcome, compared.scenarios) == (outcome, weeks)
 
 
-def test_an_argument_that_the_scenarios_override_is_not_named_as_the_data() -> None:
+def test_an_argument_that_the_scenarios_override_is_refused_or_not_named_as_the_data() -> None:
     scenarios = [{"env_kwargs": {"leak": leak}} for leak in (0.1, 0.2)]
-    found = ss.evaluate(Curve, env=House, env_kwargs={"leak": 0.5, "length": 3}, scenarios=scenarios)
-    assert found.env_kwargs == {"length": "3"}
-    assert "leak=0.5 is not played in 2 of the 2 scenarios" in found.warning
+    options = {"env": House, "env_kwargs": {"leak": 0.5, "length": 3}}
+    with pytest.raises(ss.ConfigError, match=r"leak=0\.5 would not be played in 2 of the 2 scenarios"):
+        ss.evaluate(Curve, scenarios=scenarios, **options)
+    assert ss.evaluate(Curve, scenarios=[*scenarios, {}], **options).env_kwargs == {"length": "3"}
 
 
 @pytest.mark.guarantee

@@ -195,8 +195,9 @@ def test_a_resume_reports_what_it_cannot_honour(tmp_path: Path) -> None:
     for env, options in (("CartPole-v1", {}), (Corridor, {"algorithm": "dqn"}), (Corridor, {"seed": 5})):
         with pytest.raises(ss.ConfigError, match="holds another experiment"):
             ss.train(env, **common, **options)
-    with pytest.warns(UserWarning, match="without these changes: algo.gamma"):
-        assert ss.train(Corridor, **common, algo={"gamma": 0.5}).steps == first.steps
+    with pytest.raises(ss.ConfigError, match=r"without these changes: algo\.gamma"):
+        ss.train(Corridor, **common, algo={"gamma": 0.5})
+    assert ss.train(Corridor, **common, watch={"every": 5}).steps == first.steps
     ss.resume(first, total_steps=2_000, show="none")
     assert "derived for a budget of 200 steps" in (first.directory / "log.jsonl").read_text()
 

@@ -187,8 +187,9 @@ def test_a_repeated_call_with_a_larger_budget_goes_on(tmp_path: Path) -> None:
     second = ss.train(Match, time_budget=12, **options)
     assert ss.train(Match, time_budget=12, **options).steps == second.steps > first.steps
     further = ss.resume(tmp_path, total_steps=second.steps + 1_000, show="none")
-    with pytest.warns(UserWarning, match="has finished.*--time-budget 8"):
-        assert ss.train(Match, time_budget=20, **options).steps == further.steps
+    assert ss.train(Match, time_budget=12, **options).steps == further.steps
+    with pytest.raises(ss.ConfigError, match=r"has finished.*--time-budget 8"):
+        ss.train(Match, time_budget=20, **options)
 
 
 @pytest.mark.slow

@@ -212,14 +212,15 @@ def _explain_missing_setting(name: str, entry: Json) -> str:
 
 def require_same_settings(objects: UserObjects) -> None:
     """Raise ConfigError if this program has set the simulator otherwise than a stored run."""
-    if objects.program is not None and (names := _list_other_settings(objects.program.record, objects.module_state)):
+    if objects.program is not None and (names := list_other_settings(objects.program.record, objects.module_state)):
         raise ConfigError(
             f"env: this program has other values of {', '.join(names)} than the run had, so it would test another "
             "simulator; give them the run's values, which its parts.json has, or use `eval`"
         )
 
 
-def _list_other_settings(record: Json, state: ModuleState | None) -> list[str]:
+def list_other_settings(record: Json, state: ModuleState | None) -> list[str]:
+    """Name the settings that this program has otherwise than a run."""
     if "code" not in record:  # nothing is known of them
         return []
     variables = [name.removeprefix(VARIABLE) for name in record["values"] if name.startswith(VARIABLE)]

@@ -5,8 +5,7 @@ from __future__ import annotations
 import functools
 import json
 import os
-import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -18,7 +17,6 @@ from slipstream.assembly.network_source import IN_PYTHON, NetworkSource, choose_
 from slipstream.assembly.stored_program import add_restored_settings, open_program, restore_program, undo_restoration
 from slipstream.config import arguments
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.scenario_lists import identify_value
 from slipstream.config.source_files import relocate_sources
 from slipstream.config.user_objects import ControllerSample
 from slipstream.config.values import KWARGS, Json
@@ -29,6 +27,7 @@ from slipstream.envs.signatures import list_keywords
 from slipstream.errors import ConfigError, abbreviate_value, explain_read_errors
 from slipstream.store import checkpoint
 from slipstream.store.segments_file import read_segments
+from slipstream.warning import warn
 
 EnvFactory = Callable[..., Any]
 FILE = "given.json"  # in a run's directory: where its callables are
@@ -254,7 +253,7 @@ def read_base_sample(directory: Path) -> ControllerSample | None:
 
 
 def drop_foreign_arguments(run: Run, objects: UserObjects) -> Run:
-    """Leave out those of a run's arguments that the environment in its place has no parameter for, with a warning."""
+    """Leave out those of a run's arguments that the environment in its place gives itself, or has no parameter for."""
     env = objects.env
     if env is None or isinstance(env, instances.Instance) or not (run.env_kwargs or run.evaluate_env_kwargs):
         return run
@@ -262,27 +261,23 @@ def drop_foreign_arguments(run: Run, objects: UserObjects) -> Run:
         return run
     name = env if isinstance(env, str) else registry.get_env_name(env)
     if isinstance(env, functools.partial):
-        _warn_of_replaced_keywords(env, run.env_kwargs)
+        run = _drop_arguments(run, env.keywords)
     taken = list_keywords(registry.find_factory(env))
     if taken is None:
         return run
     foreign = (run.env_kwargs | run.evaluate_env_kwargs).keys() - taken
     if foreign:
         text = f"env: {name} does not get the run's {', '.join(sorted(foreign))}, for which it has no parameter"
-        warnings.warn(text, stacklevel=4)
+        warn("option", text)
+    return _drop_arguments(run, foreign)
+
+
+def _drop_arguments(run: Run, names: Collection[str]) -> Run:
     return replace(
         run,
-        env_kwargs={key: value for key, value in run.env_kwargs.items() if key in taken},
-        evaluate_env_kwargs={key: value for key, value in run.evaluate_env_kwargs.items() if key in taken},
+        env_kwargs={key: value for key, value in run.env_kwargs.items() if key not in names},
+        evaluate_env_kwargs={key: value for key, value in run.evaluate_env_kwargs.items() if key not in names},
     )
-
-
-def _warn_of_replaced_keywords(env: functools.partial[Any], kwargs: Json) -> None:
-    for name in sorted(env.keywords.keys() & kwargs.keys()):
-        if identify_value(env.keywords[name]) != identify_value(kwargs[name]):
-            stored = abbreviate_value(kwargs[name])
-            text = f"env: the run's {name}={stored} replaces that of the partial; give another one in env_kwargs"
-            warnings.warn(text, stacklevel=5)
 
 
 def override_env_kwargs(run: Run, objects: UserObjects, directory: Path, kwargs: dict[str, Any] | None = None) -> Run:

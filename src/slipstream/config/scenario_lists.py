@@ -182,15 +182,19 @@ def label_arguments(env_kwargs: Json, scenarios: Sequence[Scenario]) -> dict[str
     return {name: abbreviate_value(value) for name, value in env_kwargs.items() if name not in overridden}
 
 
-def warn_of_overridden_arguments(option: str, env_kwargs: Json, scenarios: Sequence[Scenario]) -> list[str]:
-    """Return a warning for each argument that scenarios replace."""
-    counts = {name: sum(name in scenario.env_kwargs for scenario in scenarios) for name in env_kwargs}
-    return [
-        f"{option}: {name}={abbreviate_value(env_kwargs[name])} is not played in {count} of the {len(scenarios)} "
-        f"scenarios, which have their own {name}; give it in scenarios instead"
-        for name, count in counts.items()
-        if count
-    ]
+def refuse_overridden_arguments(option: str, env_kwargs: Json, scenarios: Sequence[Scenario], is_given: bool) -> None:
+    """Raise ConfigError for an argument that scenarios replace.
+
+    If their list `is_given` in the same call, the argument may be the default of those that lack it.
+    """
+    for name, value in env_kwargs.items():
+        own = (each.env_kwargs[name] for each in scenarios if name in each.env_kwargs)
+        count = sum(identify_value(each) != identify_value(value) for each in own)
+        if count and (count == len(scenarios) or not is_given):
+            raise ConfigError(
+                f"{option}: {name}={abbreviate_value(value)} would not be played in {count} of the {len(scenarios)} "
+                f"scenarios, which have their own {name}; give it in scenarios instead"
+            )
 
 
 def list_played_scenarios(run: Run, objects: UserObjects, split: Split) -> list[Scenario]:

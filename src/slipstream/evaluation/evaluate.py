@@ -18,8 +18,8 @@ from slipstream.config.scenario_lists import (
     label_arguments,
     list_scenarios,
     number_units,
+    refuse_overridden_arguments,
     select_split,
-    warn_of_overridden_arguments,
 )
 from slipstream.envs.controllers import (
     Controller,
@@ -154,6 +154,8 @@ def evaluate(
         metrics=metrics,
         constraints=constraints,
     )
+    listed = list_scenarios(ours.run, ours.objects)
+    refuse_overridden_arguments("env_kwargs", env_kwargs or {}, listed, scenarios is not None and not request.split)
     file = None if save is None else Path(save)
     if file is not None:
         traces.check_destination(file, ours.description)
@@ -168,7 +170,6 @@ def evaluate(
     place = str(Path(run)) if isinstance(run, str | os.PathLike) else ours.name
     evaluation = _summarize_request(request, played, place)
     warnings = [*played.warnings, evaluation.warning]
-    warnings += warn_of_overridden_arguments("env_kwargs", env_kwargs or {}, list_scenarios(ours.run, ours.objects))
     warnings += _list_warnings(played.test, evaluation)
     for text in filter(None, warnings):
         print(f"warning: {text}", file=sys.stderr)

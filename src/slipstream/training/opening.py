@@ -5,15 +5,17 @@ from __future__ import annotations
 import json
 import os
 import statistics
-import warnings
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
+from slipstream.assembly.env_identity import list_new_keywords
 from slipstream.assembly.features import list_features
 from slipstream.assembly.network_source import choose_own_code
+from slipstream.assembly.program_settings import read_program
+from slipstream.assembly.stored_program import list_other_settings
 from slipstream.assembly.user_objects import (
     capture_modules,
     load_user_objects,
@@ -79,6 +81,7 @@ from slipstream.training.race.scheduling.ledger import Ledger
 from slipstream.training.segments import Segments, apply_overrides, choose_fastest_workers, join_cluster
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard, make_directory, store_inputs
+from slipstream.warning import warn
 from slipstream.watch.reader import read_metrics
 from slipstream.watch.terminal import is_interactive
 
@@ -146,7 +149,7 @@ def _open_with_fallback(
             pool.close_idle_hosts()
         cause = error.args[0].splitlines()[0]
         note = f"the run goes on with at most {count // 2} environments (max_envs), as {cause}"
-        warnings.warn(note, stacklevel=2)
+        warn("speed", note)
         again = _open_with_fallback(smaller, objects, pending.work.directory, segments)
         return again._replace(made_directory=pending.made_directory)
 
@@ -232,12 +235,13 @@ def repeat_request(
     if ledger is not None and (seconds := parse_duration(request.stated.get("time_budget", 0))) > ledger.seconds:
         _raise_budget(directory, ledger, seconds)
     if ledger is not None and not ledger.finished:
-        decided = ("time_budget", "init", "env_kwargs", "evaluate_env_kwargs")
+        decided = ("time_budget", "init")
         changes = {name: value for name, value in request.stated.items() if name not in decided}
     else:
         changes = requeue.find_changes(directory, request)
         named = request.env if env or request.config else None
-        result = requeue.get_finished_result(directory, changes, objects, named)
+        repeated = requeue.list_repeated_options(restore_inputs(ledger)[0], request) if ledger else ()
+        result = requeue.get_finished_result(directory, changes, objects, named, repeated)
         if result is not None:
             if is_interactive(segments.show) and result.verdict is not None:
                 print(format_ending(result.summary), flush=True)
@@ -372,8 +376,10 @@ def _raise_budget(directory: Path, ledger: Ledger, seconds: float) -> None:
     """Give a budget the larger time of a call that is repeated."""
     if ledger.finished and not _can_go_on(directory, ledger):
         command = f"slipstream resume {quote_shell_word(directory)} --time-budget {seconds - ledger.seconds:g}"
-        warnings.warn(f"{directory} has finished, so this is its result; `{command}` trains it further", stacklevel=4)
-        return
+        raise ConfigError(
+            f"time_budget: {directory} has finished with {ledger.seconds:g} s, and its trials cannot go on; give that "
+            f"budget for its result, or `{command}` trains it further"
+        )
     with hold_directory(directory):
         ledger.seconds = seconds
         ledger.clear_ending()
@@ -420,6 +426,9 @@ def _load_objects(
         settings.setdefault("exclusive", False)
     once = bool(settings.get("exclusive", old.exclusive)) and settings.get("backend", old.backend) == "thread"
     objects = load_user_objects(run, env, torso, once)
+    keywords = list_new_keywords(Path(run), old, objects.env)
+    if "env_kwargs" not in settings and keywords.keys() & old.env_kwargs.keys():  # else the stored ones would win
+        settings["env_kwargs"] = {name: keywords.get(name, value) for name, value in old.env_kwargs.items()}
     if isinstance(objects.env, instances.Instance) and objects.env.borrowed:
         size = count_batch_copies(objects.env.env) or 1
         settings |= {"workers": 1, "copies": size, "backend": "thread", "exclusive": size == 1}
@@ -464,6 +473,7 @@ def _reopen_budget(
     changes = [name for name, value in settings.items() if not are_same(value, request.stated.get(name))]
     if named != request.env.rpartition(":")[2]:
         changes.append("env")
+    changes += list_other_settings(read_program(directory), objects.module_state)
     if changes:
         raise ConfigError(
             f"{changes[0]}: {directory} has an unfinished time budget, whose trials must stay comparable; resume it "

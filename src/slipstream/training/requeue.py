@@ -4,24 +4,34 @@ from __future__ import annotations
 
 import json
 import os
-import warnings
+from collections.abc import Collection
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from slipstream.assembly.user_objects import name_own_code, separate_large_arguments
+from slipstream.assembly.env_identity import is_other_environment
+from slipstream.assembly.program_settings import read_program
+from slipstream.assembly.stored_program import list_other_settings
+from slipstream.assembly.user_objects import capture_further_modules, name_own_code, separate_large_arguments
+from slipstream.config.argument_values import are_same
 from slipstream.config.files import list_differences, load_config, run_from_dict
 from slipstream.config.request import Request
+from slipstream.config.run import Run
 from slipstream.config.user_objects import UserObjects
-from slipstream.config.values import Json, nest_options
+from slipstream.config.values import KWARGS, Json, nest_options
 from slipstream.envs import registry
 from slipstream.errors import ConfigError, explain_read_errors
 from slipstream.experience.logs.data_frames import is_data_frame
 from slipstream.planning.checks import check_resumed
 from slipstream.store import checkpoint
 from slipstream.store.run_lock import hold_directory
+from slipstream.store.segments_file import read_segments
 from slipstream.system.desktop import join_command
 from slipstream.training.session.result import Result, from_summary
 from slipstream.training.session.run_directory import discard
+
+# How training is computed and watched, which leaves nothing to do once it has finished.
+OF_EXECUTION = ("workers", "backend", "cluster", "device", "max_envs", "keep_open", "watch.", "limits.", "replay.place")
 
 
 def is_requeued() -> bool:
@@ -55,7 +65,15 @@ def find_changes(directory: Path, request: Request) -> Json:
     return whole | {name: value for name, value in asked.items() if name not in decided}
 
 
-def get_finished_result(directory: Path, settings: Json, objects: UserObjects, env: str | None = None) -> Result | None:
+def list_repeated_options(first: Request, request: Request) -> list[str]:
+    """List the options that the call of a time budget had too. Its winner may have turned them into others."""
+    stated = first.stated
+    return [name for name, value in request.stated.items() if name not in KWARGS and are_same(value, stated.get(name))]
+
+
+def get_finished_result(
+    directory: Path, settings: Json, objects: UserObjects, env: str | None = None, repeated: Collection[str] = ()
+) -> Result | None:
     """Return the result of a run that has reached its steps or its target; None if there is more to train.
 
     Raises:
@@ -80,12 +98,36 @@ def get_finished_result(directory: Path, settings: Json, objects: UserObjects, e
         check_resumed(old, new.with_learners(old.replay.learners))
     except ConfigError as error:
         raise ConfigError(f"run: {directory} holds another experiment. {error}") from None
-    if changes := "; ".join(list_differences(old, replace(new, total_steps=old.total_steps))):
-        warnings.warn(f"{directory} has finished, so this is its result without these changes: {changes}", stacklevel=3)
+    if changes := _list_unmet_changes(directory, old, new, objects, repeated):
+        raise ConfigError(
+            f"run: {directory} has finished without these changes: {'; '.join(changes)}. Give a larger total_steps to "
+            "continue it with them, or another directory for a new run"
+        )
     with explain_read_errors(f"{directory / 'summary.json'}: damaged"):
         return from_summary(
             _relocate_summary(json.loads((directory / "summary.json").read_bytes()), directory), objects
         )
+
+
+def _list_unmet_changes(
+    directory: Path, old: Run, new: Run, objects: UserObjects, repeated: Collection[str]
+) -> list[str]:
+    """List what a call asks for, and a finished run has had neither at its end nor at the start of its last call."""
+    start: Json = {}
+    with suppress(OSError, ValueError, IndexError):
+        start = [segment for segment in read_segments(directory) if segment.get("begins_call", True)][-1]
+    first = run_from_dict(start["config"]) if start else old
+    since_start = {change.partition(":")[0] for change in list_differences(first, new)}
+    changes = []
+    for change in list_differences(old, replace(new, total_steps=old.total_steps)):
+        name = change.partition(":")[0]
+        if name in since_start and name not in repeated and not name.startswith(OF_EXECUTION):
+            changes.append(change)
+    state = capture_further_modules(objects, new.base, new.against).module_state
+    changes += list_other_settings(read_program(directory), state)
+    if is_other_environment(start.get("identity", {}), objects.env):
+        changes.append("the code or the settings of env")
+    return changes
 
 
 def _relocate_summary(summary: Json, directory: Path) -> Json:

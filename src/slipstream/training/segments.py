@@ -13,11 +13,14 @@ from slipstream.assembly.user_objects import (
     override_env_kwargs,
     separate_large_arguments,
 )
+from slipstream.config.argument_values import are_same
 from slipstream.config.files import list_differences, load_config, run_from_dict
 from slipstream.config.machine import count_usable_cores
 from slipstream.config.process_layout import Topology
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run, Split, UserObjects
+from slipstream.config.scenario_lists import Split as ListName
+from slipstream.config.scenario_lists import list_scenarios, refuse_overridden_arguments
 from slipstream.config.user_objects import CallIdentity
 from slipstream.config.values import Json, flatten_options, fold_case, nest_options
 from slipstream.envs.core import instances
@@ -50,6 +53,7 @@ from slipstream.training.session.start import Start
 from slipstream.workers.job import Job
 
 START_SECONDS = 2.0  # of a call's start that do not count towards `limits.max_seconds`
+PLAYED_IN: dict[str, ListName] = {"env_kwargs": "train", "evaluate_env_kwargs": "test"}
 
 
 class Segments:
@@ -167,6 +171,7 @@ def apply_overrides(old: Run, settings: Json, objects: UserObjects, directory: P
         old, dataclasses.replace(old, env_kwargs=new.env_kwargs)
     ):
         objects.env(**new.env_kwargs)
+    _refuse_unplayed_changes(old, new, objects, is_list_given="scenarios" in settings)
     asked = flatten_options(nest_options(settings))
     if settings.keys() & DATA_OPTIONS:
         refuse_seen_test(new, objects, directory)
@@ -179,6 +184,14 @@ def apply_overrides(old: Run, settings: Json, objects: UserObjects, directory: P
     new = raise_limits_for_workers(new, frozenset(asked)) if new.workers != old.workers else new
     cores = join_cluster(new, new.workers) if new.cluster and not (new.workers and find_other_nodes(objects)) else 0
     return complete_run(dataclasses.replace(new, workers=new.workers or cores))
+
+
+def _refuse_unplayed_changes(old: Run, new: Run, objects: UserObjects, is_list_given: bool) -> None:
+    for option, split in PLAYED_IN.items():
+        before = vars(old)[option]
+        changed = {name: value for name, value in vars(new)[option].items() if not are_same(value, before.get(name))}
+        if changed:
+            refuse_overridden_arguments(option, changed, list_scenarios(new, objects, split), is_list_given)
 
 
 def join_cluster(run: Run, workers: object = None) -> int:

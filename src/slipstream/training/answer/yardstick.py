@@ -13,7 +13,7 @@ from slipstream.config.scenario_lists import (
     count_listed_episodes,
     list_scenarios,
     number_units,
-    warn_of_overridden_arguments,
+    refuse_overridden_arguments,
 )
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
@@ -61,7 +61,7 @@ def _list_warnings(run: Run, objects: UserObjects) -> list[str]:
             f"scenarios: a test of fewer than {MIN_EPISODES} calls no policy better or feasible; those that differ "
             "only in their seeds count as one"
         )
-    found += warn_of_overridden_arguments("evaluate_env_kwargs", run.evaluate_env_kwargs, tested)
+    refuse_overridden_arguments("evaluate_env_kwargs", run.evaluate_env_kwargs, tested, is_given=True)
     if run.constraints and run.time_limit:
         found.append(
             f"constraints: training applies the limits to episodes of at most {run.time_limit:,} steps (time_limit)"

@@ -7,11 +7,11 @@ import shutil
 import socket
 import sys
 import tempfile
-import warnings
 from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
 
+from slipstream.errors import ConfigError
 from slipstream.system.ray_job import CachedFolder, find_cached_folder
 
 Place = TypeVar("Place", bound=str | os.PathLike[str])
@@ -35,8 +35,7 @@ def make_lasting(directory: Place) -> Place | Path:
         _copy_once(path, kept)
         _leave_link(path, kept, folder)
     except OSError as error:
-        warnings.warn(f"{cause}, and {kept} cannot be made ({error}); to keep the run, {SHARED}", stacklevel=2)
-        return directory
+        raise ConfigError(f"run: {cause}, and {kept} cannot be made ({error}); {SHARED}") from None
     place = f"{kept} on {socket.gethostname()}"
     print(f"{cause}, so the run is kept in {place}. If that node may be removed, {SHARED}", file=sys.stderr, flush=True)
     return kept

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from slipstream.assembly import compute_path
+from slipstream.assembly.env_identity import identify_environment
 from slipstream.assembly.user_objects import locate_callables
 from slipstream.config.files import run_to_dict
 from slipstream.config.machine import describe_machine
@@ -84,6 +85,8 @@ def begin_recording(context: Context, earlier: list[Json], more: Json) -> None:
         "parts": context.parts.to_dict(),
         "callables": list(callables),
         "given": callables,
+        "identity": identify_environment(context.objects.env),
+        "begins_call": context.previous is None,
         "machine": describe_machine(),
         "slipstream": describe_version(),
     }
