@@ -211,6 +211,7 @@ def test_the_replay_buffer_holds_no_reward_of_another_environment(import_market:
 
 
 @pytest.mark.trains
+@pytest.mark.filterwarnings("ignore:scenarios")
 def test_the_arguments_of_a_later_call_are_played_or_refused(import_market: Importer) -> None:
     market = import_market()
     options = QUICK | {"run": "run", "resume": True, "algorithm": "a3c", "total_steps": 50}
@@ -230,3 +231,19 @@ def test_the_arguments_of_a_later_call_are_played_or_refused(import_market: Impo
     market.PRICE = 2
     with pytest.raises(ss.ConfigError, match=r"without these changes: own_market\.PRICE"):
         ss.train(market.Market, **options)
+
+
+@pytest.mark.trains
+@pytest.mark.parametrize("env", [pytest.param("own_market:Market", marks=pytest.mark.slow), "./own_market.py:Market"])
+def test_an_edit_during_a_run_does_not_reach_its_next_workers(env: str, import_market: Importer) -> None:
+    def edit(run: Any, episode: Any) -> None:
+        if not returns:
+            Path("own_market.py").write_text(MARKET.replace("return PRICE", "return 50 + PRICE"))
+            run.change(total_steps=run.steps + 1_000)
+        returns.append(episode.total_reward)
+
+    import_market()
+    returns: list[float] = []
+    options = QUICK | {"backend": "process", "algorithm": "a3c", "total_steps": 10**6, "verdict": True}
+    run = ss.train(env, run="run", on_episode=edit, **options)
+    assert set(returns) == {run.verdict.mean} == {1}

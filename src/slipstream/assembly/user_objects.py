@@ -16,6 +16,7 @@ import cloudpickle
 from slipstream.assembly.network_source import IN_PYTHON, NetworkSource, choose_own_code, import_definition
 from slipstream.assembly.stored_program import add_restored_settings, open_program, restore_program, undo_restoration
 from slipstream.config import arguments
+from slipstream.config.pinned_sources import PinnedSources, read_code
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.source_files import relocate_sources
 from slipstream.config.user_objects import ControllerSample
@@ -23,6 +24,7 @@ from slipstream.config.values import KWARGS, Json
 from slipstream.envs import factories, registry
 from slipstream.envs.controllers import is_controller
 from slipstream.envs.core import instances, module_state, registrations
+from slipstream.envs.core.user_modules import find_reached_code, is_users_module
 from slipstream.envs.signatures import list_keywords
 from slipstream.errors import ConfigError, abbreviate_value, explain_read_errors
 from slipstream.store import checkpoint
@@ -88,6 +90,23 @@ def capture_modules(run: Run, objects: UserObjects) -> UserObjects:
     env = objects.env.place["import"] if isinstance(objects.env, Remembered) else objects.env or run.env
     state = add_restored_settings(module_state.capture(env), run, objects)
     return capture_further_modules(replace(objects, module_state=state), run.base, run.against)
+
+
+def pin_sources(run: Run, objects: UserObjects) -> UserObjects:
+    """Add the user's files that the environment and the controllers reach. A cluster gets its copy by itself."""
+    if run.cluster:
+        return objects
+    env = objects.env.place["import"] if isinstance(objects.env, Remembered) else objects.env or run.env
+    things = [env, objects.base or run.base, objects.against.value or run.against]
+    places = [thing.rpartition(":")[0] for thing in things if isinstance(thing, str)]
+    by_file = [module for module in factories.FILE_MODULES.values() if module.__file__ in places]
+    modules = filter(is_users_module, find_reached_code([*things, *by_file]).modules.values())
+    files = {str(module.__file__) for module in modules} | {place for place in places if place.endswith(".py")}
+    sources = PinnedSources()
+    for file in files:
+        with suppress(OSError):  # a worker reports a file that is missing
+            sources[os.path.realpath(file)] = read_code(file)
+    return replace(objects, sources=sources)
 
 
 def require_imported_code(backend: str, objects: UserObjects) -> None:

@@ -25,6 +25,7 @@ from slipstream import plugins
 from slipstream.config.contracts import Algorithm, Compression, Contract, ReplaySampler, UpdateRule
 from slipstream.config.declarations import read_declarations
 from slipstream.config.other_algorithms import explain_missing_algorithm
+from slipstream.config.pinned_sources import read_code
 from slipstream.config.script import SCRIPT_MODULES
 from slipstream.config.values import Json, match_name
 from slipstream.errors import USER_ERRORS, ConfigError, convert_exit, unknown
@@ -249,7 +250,7 @@ def import_file(option: str, path: str) -> ModuleType:
     sys.modules[name] = module  # dataclasses look their types up there
     try:
         # Cached bytecode would hide an edit that keeps the size and comes within a second, as a tuning script's does.
-        exec(compile(Path(path).read_bytes(), path, "exec", dont_inherit=True), vars(module))
+        exec(compile(read_code(path), path, "exec", dont_inherit=True), vars(module))
     except USER_ERRORS as raised:
         del sys.modules[name]
         error = convert_exit(raised)

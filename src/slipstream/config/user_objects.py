@@ -6,6 +6,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
+from slipstream.config.pinned_sources import PinnedSources
+
 SettingKey = tuple[str, str, str]  # the module, the class (empty for the module's own) and the name
 
 
@@ -60,6 +62,7 @@ class UserObjects:
     """Python objects that YAML cannot hold; they override the names in the configuration.
 
     Attributes:
+        sources: the files of the environment and the controllers. They come first, as unpickling the rest imports them.
         env: a factory of environments, or the name of another environment.
         registered: environments that the calling process has registered, by their registries.
         arguments: values of the environment's arguments that are not in the configuration, by `External.key`.
@@ -85,6 +88,7 @@ class UserObjects:
         program: what the program that began a stored run had set.
     """
 
+    sources: PinnedSources = field(default_factory=PinnedSources, kw_only=True, repr=False)
     env: str | Callable[..., Any] | None = None
     torso: Callable[..., Any] | None = None
     registered: dict[str, Any] = field(default_factory=dict)

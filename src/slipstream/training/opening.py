@@ -20,6 +20,7 @@ from slipstream.assembly.user_objects import (
     capture_modules,
     load_user_objects,
     override_env_kwargs,
+    pin_sources,
     require_imported_code,
 )
 from slipstream.config.argument_values import are_same
@@ -119,6 +120,7 @@ def open_run(
 
     try:
         plan, objects = plan_run(request, objects, launcher, examine)
+        objects = pin_sources(plan.run, objects)
         if not (plan.run.uses_pool or plan.run.cluster):
             close_pool(objects)
         elif not plan.run.uses_pool and (pool := find_pool(objects)):
@@ -312,7 +314,7 @@ def reopen_run(
 def _capture_program(run: Run, objects: UserObjects, settings: Json) -> UserObjects:
     objects = capture_modules(run, objects)
     require_imported_code(settings.get("backend", run.backend), objects)
-    return objects
+    return objects if settings.get("cluster") else pin_sources(run, objects)
 
 
 def _check_changed_matches(directory: Path, old: Run, objects: UserObjects, settings: Json) -> None:

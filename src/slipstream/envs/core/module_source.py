@@ -8,8 +8,9 @@ from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
-from pathlib import Path
 from types import ModuleType
+
+from slipstream.config.pinned_sources import read_code
 
 Variable = tuple[str, str]  # the class, which is empty for one of the module, and the name
 Function = ast.FunctionDef | ast.AsyncFunctionDef
@@ -40,7 +41,7 @@ def read_text(module: ModuleType) -> bytes:
     """Read a module's file; empty if it has none."""
     file = vars(module).get("__file__") or ""
     with suppress(OSError):
-        return Path(file).read_bytes() if file.endswith(".py") else b""
+        return read_code(file) if file.endswith(".py") else b""
     return b""
 
 
