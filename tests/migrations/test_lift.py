@@ -49,6 +49,13 @@ def test_it_leaves_its_argument_and_lifts_only_once(run: str) -> None:
     np.testing.assert_equal(stored.arrays, before.arrays)
 
 
+def test_the_names_of_a_programs_settings_become_settings_without_values() -> None:
+    stored = read_state("runs-0.9/duel-teams")
+    stored.values["parts"]["program"] = {"settings": ["market.PRICE", "the command line"]}
+    lifted = lift("checkpoint", stored, "run").values["parts"]["program"]
+    assert lifted == {"values": {"market.PRICE": {"is_chosen": True}}, "is_local": False}
+
+
 @pytest.mark.parametrize("number", [0, FORMAT + 1, "5", None, 4.5])
 def test_an_unknown_format_is_refused(number: object) -> None:
     with pytest.raises(ss.ConfigError, match=f"here: is of format .*, this version reads up to {FORMAT}"):

@@ -34,7 +34,7 @@ def add_module_messages(setup: Setup) -> None:
             f"the workers take {format_one_line(', '.join(map(name_setting, taken)))} from this program"
         )
     if has_read_arguments():
-        setup.messages.append("the workers read this program's command line; only env_kwargs are stored with the run")
+        setup.messages.append("the workers read this program's command line, which the run does not store")
 
 
 def list_environment_warnings(run: Run, env: Environment) -> list[str]:

@@ -27,6 +27,7 @@ class ModuleSource:
         computed: the variables whose values come from a call.
         binders: the functions that bind a variable anew, by whether it is a class's, and its name.
         mutators: the functions that change a value in place, by its name.
+        adjusted: the attributes and the values that the import changes, also those of other modules.
         counters: the names to which a function adds.
     """
 
@@ -34,6 +35,7 @@ class ModuleSource:
     computed: set[Variable] = field(default_factory=set)
     binders: dict[tuple[bool, str], set[str]] = field(default_factory=lambda: defaultdict(set))
     mutators: dict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
+    adjusted: set[str] = field(default_factory=set)
     counters: set[str] = field(default_factory=set)
 
 
@@ -109,6 +111,8 @@ def _drop_adjusted_literals(source: ModuleSource, at_import: list[ast.AST]) -> N
     """A literal is no default if the import goes on to change the variable."""
     bound = [name_node(node) for node in at_import if isinstance(getattr(node, "ctx", None), ast.Store)]
     changed = {name_node(part) for node in at_import for part in list_changed_parts(node)}
+    stored = (node for node in at_import if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Store))
+    source.adjusted = changed | {node.attr for node in stored}
     changed |= {node.asname or node.name for node in at_import if isinstance(node, ast.alias)}
     stated = [name for _, name in source.literals]
     for owner, name in list(source.literals):

@@ -110,8 +110,10 @@ class _Authors:
             return True
         if binders & self.used or name in self.mutated:
             return False
-        if (binders | source.mutators.get(name, set())) & self.program.called:
-            return True
+        if setters := binders | source.mutators.get(name, set()):
+            return bool(setters & self.program.called)
+        if any(name in each.adjusted for each in self.sources.values()):
+            return False
         return is_literal and _is_setting(name.lstrip("_"), value, is_users_module(module))
 
     def is_shared(self, module: ModuleType, key: SettingKey, value: object) -> bool:
