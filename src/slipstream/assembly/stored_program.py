@@ -36,7 +36,7 @@ from slipstream.envs.core import module_state
 from slipstream.envs.core.module_source import read_source
 from slipstream.envs.core.program_edits import find_program_edits
 from slipstream.envs.core.program_inputs import list_read_variables, may_read_arguments
-from slipstream.envs.core.user_modules import ReachedCode, find_reached_code
+from slipstream.envs.core.user_modules import ReachedCode, find_reached_code, list_players
 from slipstream.errors import ConfigError
 
 
@@ -132,7 +132,7 @@ def _import_code(run: Run, objects: UserObjects) -> list[object]:
     while type(env).__module__.startswith("slipstream.") and hasattr(env, "target"):
         env = env.target()
     things = [env, *objects.anchors.values(), *filter(callable, objects.arguments.values())]
-    for controller in filter(is_controller, (objects.base or run.base, objects.against.value or run.against)):
+    for controller in filter(is_controller, list_players(run, objects)):
         with suppress(ConfigError):  # a command that plays it says so
             things.append(import_controller(controller))
     named = _list_modules(objects.program.record)

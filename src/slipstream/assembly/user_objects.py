@@ -24,7 +24,7 @@ from slipstream.config.values import KWARGS, Json
 from slipstream.envs import factories, registry
 from slipstream.envs.controllers import is_controller
 from slipstream.envs.core import instances, module_state, registrations
-from slipstream.envs.core.user_modules import find_reached_code, is_users_module
+from slipstream.envs.core.user_modules import find_reached_code, is_users_module, list_players
 from slipstream.envs.signatures import list_keywords
 from slipstream.errors import ConfigError, abbreviate_value, explain_read_errors
 from slipstream.store import checkpoint
@@ -97,7 +97,7 @@ def pin_sources(run: Run, objects: UserObjects) -> UserObjects:
     if run.cluster:
         return objects
     env = objects.env.place["import"] if isinstance(objects.env, Remembered) else objects.env or run.env
-    things = [env, objects.base or run.base, objects.against.value or run.against]
+    things = [env, *list_players(run, objects)]
     places = [thing.rpartition(":")[0] for thing in things if isinstance(thing, str)]
     by_file = [module for module in factories.FILE_MODULES.values() if module.__file__ in places]
     modules = filter(is_users_module, find_reached_code([*things, *by_file]).modules.values())

@@ -9,7 +9,7 @@ from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from pathlib import Path
 from types import CodeType
 
-_pinned: dict[str, bytes] = {}  # of the job that this process has taken last
+_pinned: dict[str, bytes] = {}  # of the jobs that this process has taken
 
 
 class PinnedSources(dict[str, bytes]):

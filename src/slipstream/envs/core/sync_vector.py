@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import sys
 import threading
 import traceback
 from collections.abc import Callable, Sequence
@@ -26,7 +27,6 @@ from slipstream.rollout import Array, Saved, Step
 if TYPE_CHECKING:
     from slipstream.config.scenario_lists import Scenario
 from slipstream.twins import compiled_twin
-from slipstream.warning import warn
 
 MAX_HISTORY_STEPS = 200_000  # steps of an episode that can be executed again on resume
 OLD_API = (
@@ -73,7 +73,7 @@ def close(env: Any) -> None:
             if env is not None and open_envs.release(getattr(env, "wrapped", env)) and hasattr(env, "close"):
                 env.close()
     except USER_ERRORS as e:
-        warn("option", f"closing the environment: {convert_exit(e)}")
+        print(f"closing the environment: {convert_exit(e)}", file=sys.stderr)  # its work is done, so nothing is lost
 
 
 def build_all(build: Callable[[], Any], copies: int) -> list[Any]:

@@ -15,6 +15,7 @@ from typing import Any
 
 import gymnasium as gym
 
+from slipstream.config.run import Run, UserObjects
 from slipstream.config.script import SCRIPT_MODULES
 from slipstream.envs.core.instances import Instance, list_layers
 
@@ -31,6 +32,11 @@ class ReachedCode:
     def list_names(self) -> set[str]:
         """List the variables, attributes and modules that the functions name."""
         return {name for each in self.functions for code in walk_code(each.__code__) for name in code.co_names}
+
+
+def list_players(run: Run, objects: UserObjects) -> list[object]:
+    """List what `base` and `against` give, as objects or by their names."""
+    return [objects.base or run.base, objects.against.value or run.against]
 
 
 def walk_code(code: CodeType) -> Iterator[CodeType]:
