@@ -34,7 +34,7 @@ class ReachedCode:
         return {name for each in self.functions for code in walk_code(each.__code__) for name in code.co_names}
 
 
-def list_players(run: Run, objects: UserObjects) -> list[object]:
+def list_players(run: Run, objects: UserObjects) -> list[Any]:
     """List what `base` and `against` give, as objects or by their names."""
     return [objects.base or run.base, objects.against.value or run.against]
 
