@@ -5,8 +5,7 @@ from __future__ import annotations
 import functools
 import json
 import os
-import warnings
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -15,9 +14,10 @@ from typing import Any
 import cloudpickle
 
 from slipstream.assembly.network_source import IN_PYTHON, NetworkSource, choose_own_code, import_definition
+from slipstream.assembly.stored_program import add_restored_settings, open_program, restore_program, undo_restoration
 from slipstream.config import arguments
+from slipstream.config.pinned_sources import PinnedSources, read_code
 from slipstream.config.run import Run, UserObjects
-from slipstream.config.scenario_lists import identify_value
 from slipstream.config.source_files import relocate_sources
 from slipstream.config.trust import seal_run
 from slipstream.config.user_objects import ControllerSample
@@ -25,10 +25,12 @@ from slipstream.config.values import KWARGS, Json
 from slipstream.envs import factories, registry
 from slipstream.envs.controllers import is_controller
 from slipstream.envs.core import instances, module_state, registrations
+from slipstream.envs.core.user_modules import find_reached_code, is_users_module, list_players
 from slipstream.envs.signatures import list_keywords
 from slipstream.errors import ConfigError, abbreviate_value, explain_read_errors
 from slipstream.store import checkpoint
 from slipstream.store.segments_file import read_segments
+from slipstream.warning import warn
 
 EnvFactory = Callable[..., Any]
 FILE = "given.json"  # in a run's directory: where its callables are
@@ -64,6 +66,7 @@ def collect_user_objects(
     env: Any, torso: Any, kwargs: dict[str, Any] | None = None, borrow: bool = False
 ) -> UserObjects:
     """Collect a new run's callables, and the environments that this process has registered."""
+    undo_restoration()
     factory = None if isinstance(env, str) else resolve_environment(env, kwargs, borrow)
     return UserObjects(
         factory, torso, registrations.list_user_registrations(), module_state=module_state.capture(factory or env)
@@ -83,9 +86,37 @@ def find_unsendable(objects: UserObjects, **others: object) -> str:
 
 
 def capture_modules(run: Run, objects: UserObjects) -> UserObjects:
-    """Return the objects with the current module settings of a resumed run's environment."""
+    """Return the objects with the module settings of a stored run's environment; raises as `restore_program`."""
+    restore_program(run, objects)
     env = objects.env.place["import"] if isinstance(objects.env, Remembered) else objects.env or run.env
-    return capture_further_modules(replace(objects, module_state=module_state.capture(env)), run.base, run.against)
+    state = add_restored_settings(module_state.capture(env), run, objects)
+    return capture_further_modules(replace(objects, module_state=state), run.base, run.against)
+
+
+def pin_sources(run: Run, objects: UserObjects) -> UserObjects:
+    """Add the user's files that the environment and the controllers reach. A cluster gets its copy by itself."""
+    if run.cluster:
+        return objects
+    env = objects.env.place["import"] if isinstance(objects.env, Remembered) else objects.env or run.env
+    things = [env, *list_players(run, objects)]
+    places = [thing.rpartition(":")[0] for thing in things if isinstance(thing, str)]
+    by_file = [module for module in factories.FILE_MODULES.values() if module.__file__ in places]
+    modules = filter(is_users_module, find_reached_code([*things, *by_file]).modules.values())
+    files = {str(module.__file__) for module in modules} | {place for place in places if place.endswith(".py")}
+    sources = PinnedSources()
+    for file in files:
+        with suppress(OSError):  # a worker reports a file that is missing
+            sources[os.path.realpath(file)] = read_code(file)
+    return replace(objects, sources=sources)
+
+
+def require_imported_code(backend: str, objects: UserObjects) -> None:
+    """Raise ConfigError if worker processes would import other code than this program has."""
+    if backend == "process" and objects.module_state is not None and objects.module_state.edited:
+        raise ConfigError(
+            f"{', '.join(objects.module_state.edited)}: the file has changed since this program imported it, so "
+            "workers would run other code; reload the module with importlib.reload, or restart the program"
+        )
 
 
 def capture_further_modules(objects: UserObjects, *names: object) -> UserObjects:
@@ -203,6 +234,7 @@ def load_user_objects(
     """
     directory = checkpoint.find_run_directory(Path(run))
     known = getattr(run, "given", None) or UserObjects()
+    program = open_program(directory)
     registrations.read(directory)
     env = registry.find(env) if isinstance(env, str) else resolve_environment(env, borrow=once)
     made = UserObjects(
@@ -215,6 +247,7 @@ def load_user_objects(
         anchors=known.anchors,
         base=known.base,
         base_sample=read_base_sample(directory),
+        program=program,
     )
     try:
         told = json.loads((directory / FILE).read_text(encoding="utf-8"))
@@ -241,7 +274,7 @@ def read_base_sample(directory: Path) -> ControllerSample | None:
 
 
 def drop_foreign_arguments(run: Run, objects: UserObjects) -> Run:
-    """Leave out those of a run's arguments that the environment in its place has no parameter for, with a warning."""
+    """Leave out those of a run's arguments that the environment in its place gives itself, or has no parameter for."""
     env = objects.env
     if env is None or isinstance(env, instances.Instance) or not (run.env_kwargs or run.evaluate_env_kwargs):
         return run
@@ -249,27 +282,23 @@ def drop_foreign_arguments(run: Run, objects: UserObjects) -> Run:
         return run
     name = env if isinstance(env, str) else registry.get_env_name(env)
     if isinstance(env, functools.partial):
-        _warn_of_replaced_keywords(env, run.env_kwargs)
+        run = _drop_arguments(run, env.keywords)
     taken = list_keywords(registry.find_factory(env))
     if taken is None:
         return run
     foreign = (run.env_kwargs | run.evaluate_env_kwargs).keys() - taken
     if foreign:
         text = f"env: {name} does not get the run's {', '.join(sorted(foreign))}, for which it has no parameter"
-        warnings.warn(text, stacklevel=4)
+        warn("option", text)
+    return _drop_arguments(run, foreign)
+
+
+def _drop_arguments(run: Run, names: Collection[str]) -> Run:
     return replace(
         run,
-        env_kwargs={key: value for key, value in run.env_kwargs.items() if key in taken},
-        evaluate_env_kwargs={key: value for key, value in run.evaluate_env_kwargs.items() if key in taken},
+        env_kwargs={key: value for key, value in run.env_kwargs.items() if key not in names},
+        evaluate_env_kwargs={key: value for key, value in run.evaluate_env_kwargs.items() if key not in names},
     )
-
-
-def _warn_of_replaced_keywords(env: functools.partial[Any], kwargs: Json) -> None:
-    for name in sorted(env.keywords.keys() & kwargs.keys()):
-        if identify_value(env.keywords[name]) != identify_value(kwargs[name]):
-            stored = abbreviate_value(kwargs[name])
-            text = f"env: the run's {name}={stored} replaces that of the partial; give another one in env_kwargs"
-            warnings.warn(text, stacklevel=5)
 
 
 def override_env_kwargs(run: Run, objects: UserObjects, directory: Path, kwargs: dict[str, Any] | None = None) -> Run:

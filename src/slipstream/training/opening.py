@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import statistics
-import warnings
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
@@ -13,9 +12,18 @@ from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
+from slipstream.assembly.env_identity import list_new_keywords
 from slipstream.assembly.features import list_features
 from slipstream.assembly.network_source import choose_own_code
-from slipstream.assembly.user_objects import load_user_objects, override_env_kwargs
+from slipstream.assembly.program_settings import read_program
+from slipstream.assembly.stored_program import list_other_settings
+from slipstream.assembly.user_objects import (
+    capture_modules,
+    load_user_objects,
+    override_env_kwargs,
+    pin_sources,
+    require_imported_code,
+)
 from slipstream.config.argument_values import are_same
 from slipstream.config.arguments import External, separate_arguments
 from slipstream.config.env_indices import count_open_envs
@@ -76,6 +84,7 @@ from slipstream.training.race.scheduling.ledger import Ledger
 from slipstream.training.segments import Segments, apply_overrides, choose_fastest_workers, join_cluster
 from slipstream.training.session.result import Result
 from slipstream.training.session.run_directory import discard, make_directory, store_inputs
+from slipstream.warning import warn
 from slipstream.watch.reader import stream_metrics_backwards
 from slipstream.watch.terminal import is_interactive
 
@@ -113,6 +122,7 @@ def open_run(
 
     try:
         plan, objects = plan_run(request, objects, launcher, examine)
+        objects = pin_sources(plan.run, objects)
         if not (plan.run.uses_pool or plan.run.cluster):
             close_pool(objects)
         elif not plan.run.uses_pool and (pool := find_pool(objects)):
@@ -143,7 +153,7 @@ def _open_with_fallback(
             pool.close_idle_hosts()
         cause = error.args[0].splitlines()[0]
         note = f"the run goes on with at most {count // 2} environments (max_envs), as {cause}"
-        warnings.warn(note, stacklevel=2)
+        warn("speed", note)
         again = _open_with_fallback(smaller, objects, pending.work.directory, segments)
         return again._replace(made_directory=pending.made_directory)
 
@@ -156,6 +166,7 @@ def finalize_plan(plan: Plan, objects: UserObjects, launcher: Launcher | None) -
     Raises:
         ConfigError: the options are invalid.
     """
+    require_imported_code(plan.run.backend, objects)
     if plan.run.cluster:
         plan = resolve_again(plan, cores=join_cluster(plan.run, plan.request.fixed.get("workers")))
         plan = replace(plan, run=replace(plan.run, workers=plan.run.workers or plan.machine.cores))
@@ -230,12 +241,13 @@ def repeat_request(
     if ledger is not None and (seconds := parse_duration(request.stated.get("time_budget", 0))) > ledger.seconds:
         _raise_budget(directory, ledger, seconds)
     if ledger is not None and not ledger.finished:
-        decided = ("time_budget", "init", "env_kwargs", "evaluate_env_kwargs")
+        decided = ("time_budget", "init")
         changes = {name: value for name, value in request.stated.items() if name not in decided}
     else:
         changes = requeue.find_changes(directory, request)
         named = request.env if env or request.config else None
-        result = requeue.get_finished_result(directory, changes, objects, named)
+        repeated = requeue.list_repeated_options(restore_inputs(ledger)[0], request) if ledger else ()
+        result = requeue.get_finished_result(directory, changes, objects, named, repeated)
         if result is not None:
             if is_interactive(segments.show) and result.verdict is not None:
                 print(format_ending(result.summary), flush=True)
@@ -279,6 +291,7 @@ def reopen_run(
         objects = replace(load_user_objects(run, env, torso), against=given.against)
         objects = replace(objects, anchors=objects.anchors | given.anchors)
         objects = _restore_base(base, objects, restore_inputs(ledger)[0].stated.get("base", ""))
+        objects = _capture_program(load_config(directory / "config.yaml"), objects, settings)
         _check_stored_base(directory, objects)
         return Pending(_reopen_budget(directory, ledger, objects, settings, segments))
 
@@ -290,7 +303,7 @@ def reopen_run(
     if "against" in settings or given.against.value is not None:
         objects = replace(objects, against=given.against)
     objects = replace(objects, anchors=objects.anchors | given.anchors)
-    objects = _restore_base(base, objects, old.base)
+    objects = _capture_program(old, _restore_base(base, objects, old.base), settings)
     _check_stored_base(directory, objects)
     _merge_unstored_arguments(old, settings)
     _check_changed_matches(directory, old, objects, settings)
@@ -302,6 +315,12 @@ def reopen_run(
     segments.resume(directory, objects, settings)
     _open_pool(segments.session.context.run, objects, segments)
     return Pending(segments)
+
+
+def _capture_program(run: Run, objects: UserObjects, settings: Json) -> UserObjects:
+    objects = capture_modules(run, objects)
+    require_imported_code(settings.get("backend", run.backend), objects)
+    return objects if settings.get("cluster") else pin_sources(run, objects)
 
 
 def _check_changed_matches(directory: Path, old: Run, objects: UserObjects, settings: Json) -> None:
@@ -365,8 +384,10 @@ def _raise_budget(directory: Path, ledger: Ledger, seconds: float) -> None:
     """Give a budget the larger time of a call that is repeated."""
     if ledger.finished and not _can_go_on(directory, ledger):
         command = f"slipstream resume {quote_shell_word(directory)} --time-budget {seconds - ledger.seconds:g}"
-        warnings.warn(f"{directory} has finished, so this is its result; `{command}` trains it further", stacklevel=4)
-        return
+        raise ConfigError(
+            f"time_budget: {directory} has finished with {ledger.seconds:g} s, and its trials cannot go on; give that "
+            f"budget for its result, or `{command}` trains it further"
+        )
     with hold_directory(directory):
         ledger.seconds = seconds
         ledger.clear_ending()
@@ -413,6 +434,9 @@ def _load_objects(
         settings.setdefault("exclusive", False)
     once = bool(settings.get("exclusive", old.exclusive)) and settings.get("backend", old.backend) == "thread"
     objects = load_user_objects(run, env, torso, once)
+    keywords = list_new_keywords(Path(run), old, objects.env)
+    if "env_kwargs" not in settings and keywords.keys() & old.env_kwargs.keys():  # else the stored ones would win
+        settings["env_kwargs"] = {name: keywords.get(name, value) for name, value in old.env_kwargs.items()}
     if isinstance(objects.env, instances.Instance) and objects.env.borrowed:
         size = count_batch_copies(objects.env.env) or 1
         settings |= {"workers": 1, "copies": size, "backend": "thread", "exclusive": size == 1}
@@ -457,6 +481,7 @@ def _reopen_budget(
     changes = [name for name, value in settings.items() if not are_same(value, request.stated.get(name))]
     if named != request.env.rpartition(":")[2]:
         changes.append("env")
+    changes += list_other_settings(read_program(directory), objects.module_state)
     if changes:
         raise ConfigError(
             f"{changes[0]}: {directory} has an unfinished time budget, whose trials must stay comparable; resume it "
