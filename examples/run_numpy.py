@@ -36,6 +36,7 @@ def act(policy: dict[str, Any], observation: Any, mask: Any = None, state: Any =
 
     `mask [B, actions]` is True where an action is allowed. `state`, from `make_state`, is updated in place.
     """
+    require_mask(policy, mask)
     x = run_program(policy, observation, state) if "program" in policy else run_layers(policy, observation)
     if policy["kind"] in ("gaussian", "squashed", "noisy"):
         x = x[:, : len(policy["sizes"])]
@@ -47,6 +48,17 @@ def act(policy: dict[str, Any], observation: Any, mask: Any = None, state: Any =
     choices = np.split(x, np.cumsum(policy["sizes"])[:-1], -1)
     best = np.stack([c.argmax(-1) for c in choices], -1) + policy["start"]
     return best[:, 0] if policy["kind"] == "categorical" else best
+
+
+def require_mask(policy: dict[str, Any], mask: Any) -> None:
+    """A policy that was trained with masks has never learned to avoid what they forbid."""
+    if mask is None and "needs_mask" in policy:
+        raise ValueError("this policy was trained with action masks: pass the environment's mask in each step")
+    if mask is None or "start" not in policy:
+        return
+    parts = np.split(np.asarray(mask), np.cumsum(policy["sizes"])[:-1], -1)
+    if not all(part.any(-1).all() for part in parts):
+        raise ValueError("the mask allows no action")
 
 
 def require_finite(x: np.ndarray) -> None:
@@ -102,11 +114,11 @@ if __name__ == "__main__":
     policy = dict(np.load(sys.argv[1]))
     about = json.loads(str(policy["metadata"]))
     env = gym.make(about["env"])
-    observation, _ = env.reset(seed=1)
+    observation, info = env.reset(seed=1)
     state = make_state(policy)
     total, ended = 0.0, False
     while not ended:
-        action = act(policy, make_batch(observation), state=state)[0]
-        observation, reward, terminated, truncated, _ = env.step(action)
+        action = act(policy, make_batch(observation), info.get("action_mask"), state)[0]
+        observation, reward, terminated, truncated, info = env.step(action)
         total, ended = total + float(reward), terminated or truncated
     print(f"{about['env']}, trained for {about['steps']} steps: return {total:.0f}")

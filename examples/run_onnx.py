@@ -38,11 +38,13 @@ class Episode:
         self.memory["starts"] = True
 
     def act(self, observation: Any, mask: Any = None) -> Any:
+        if mask is None and any(each["name"] == "mask" for each in self.inputs):
+            raise ValueError("this policy takes an action mask: pass the environment's mask in each step")
         values = name_entries(observation) | self.memory | {"mask": mask}
         given = {each["name"]: np.asarray(values[each["name"]], each["dtype"])[None] for each in self.inputs}
         parameters, _, action, *state = self.session.run(None, given)
         if np.isnan(parameters).any():
-            raise ValueError("the observation has a number that is not finite")
+            raise ValueError("the observation has a number that is not finite, or the mask allows no action")
         if state:
             self.memory = {"state": state[0][0], "starts": False}
         return action[0]
@@ -54,10 +56,11 @@ if __name__ == "__main__":
     session = onnxruntime.InferenceSession(sys.argv[1])
     about = session.get_modelmeta().custom_metadata_map
     env = gym.make(about["env"])
-    observation, _ = env.reset(seed=1)
+    observation, info = env.reset(seed=1)
     episode = Episode(session)
     total, ended = 0.0, False
     while not ended:
-        observation, reward, terminated, truncated, _ = env.step(episode.act(observation))
+        action = episode.act(observation, info.get("action_mask"))
+        observation, reward, terminated, truncated, info = env.step(action)
         total, ended = total + float(reward), terminated or truncated
     print(f"{about['env']}, trained for {about['steps']} steps: return {total:.0f}")

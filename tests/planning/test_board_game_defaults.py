@@ -178,5 +178,5 @@ def test_a_policy_takes_the_observations_of_pettingzoo(name: str, tmp_path: Path
         batch = policy.act(np.stack([own["observation"]] * 2), action_mask=np.stack([own["action_mask"]] * 2))
         assert batch.tolist() == [policy.act(own)] * 2
         position.apply(int(policy.act(own)))
-    with pytest.warns(UserWarning, match="allows no action"):
+    with pytest.raises(ss.ConfigError, match="allows no action"):
         policy.act(own | {"action_mask": np.zeros(game.actions)})

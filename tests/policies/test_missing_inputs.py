@@ -1,20 +1,25 @@
-"""A mask is used in training and in acting, or in neither; and a policy tells when it lacks what training had."""
+"""A mask is used in training and in acting, or in neither; and a policy does not act without what training had."""
 
 from __future__ import annotations
 
-import warnings
+import shutil
+from contextlib import nullcontext
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import gymnasium as gym
 import numpy as np
 import pytest
+from export_formats import TORCH_FORMAT
+from exported import open_export
+from random_runs import Choice, run_of
 
 import slipstream as ss
 from slipstream import sb3
 from slipstream.tools.serve.services import Acting
 
-pytestmark = pytest.mark.trains
 QUICK = {"total_steps": 300, "workers": 1, "backend": "thread", "verdict": False}
 EMPTY = np.zeros(1, np.float32)
 OF_INFO, OF_METHOD = np.array([1, 1, 0], np.int8), np.array([False, True, True])
@@ -52,17 +57,10 @@ def train(place: Path, **options: Any) -> tuple[ss.Result, set[int]]:
     return run, list_taken(infos)
 
 
-def list_warnings(*calls: Any) -> list[str]:
-    with warnings.catch_warnings(record=True) as caught:
-        warnings.simplefilter("always")
-        for call in calls:
-            call()
-    return [str(each.message) for each in caught]
-
-
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize("algorithm", ["ppo", "a3c", "dqn", "cmaes"])
-def test_a_policy_that_needs_masks_says_so_wherever_it_acts(
+def test_a_policy_that_needs_masks_acts_nowhere_without_them(
     algorithm: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     steps = 1_500 if algorithm in ("dqn", "cmaes") else 300
@@ -74,13 +72,53 @@ def test_a_policy_that_needs_masks_says_so_wherever_it_acts(
     assert all("mask in each step" in each.deployment for each in exports)
     for source in (run, exports[0].file):
         policy = ss.load(source)
-        (text,) = list_warnings(lambda policy=policy: [policy.act(EMPTY) for _ in range(3)])
-        assert text.startswith("act: give action_mask=")
-    assert not list_warnings(lambda: ss.load(run).act(EMPTY, action_mask=OF_INFO))
-    assert "send action_mask" in list_warnings(lambda: Acting(ss.load(run), False).episode().act(EMPTY))[0]
-    assert "argument mask" in list_warnings(lambda: ss.load(run).as_module()(EMPTY[None]))[0]
+        episode = Acting(policy, False).episode()
+        assert policy.act(EMPTY, action_mask=OF_INFO) != 2
+        assert episode.act(EMPTY, action_mask=OF_INFO) != 2
+        for call in (policy.act, policy.distribution, partial(episode.act, reward=0)):
+            with pytest.raises(ss.ConfigError, match="action_mask is missing"):
+                call(EMPTY)
+            with pytest.raises(ss.ConfigError, match="allows no action"):
+                call(EMPTY, action_mask=np.zeros(3, bool))
+        assert episode.length == 0
+    module = policy.as_module()
+    with pytest.raises(ss.ConfigError, match="argument mask is missing"):
+        module(EMPTY[None])
+    for call in (module, lambda obs, mask: policy.act(obs, action_mask=mask)):
+        with pytest.raises(ss.ConfigError, match="allows no action in row 1"):
+            call(np.zeros((2, 1), np.float32), np.stack([OF_INFO, 0 * OF_INFO]))
 
 
+class OpenChoice(Choice):
+    """The same spaces without masks."""
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        return super().reset(seed=seed)[0], {}
+
+    def step(self, action: Any) -> Any:
+        return *super().step(7)[:4], {}
+
+
+@pytest.mark.heavy
+@pytest.mark.exhaustive(keep=3)
+@pytest.mark.parametrize("format", ["c", "numpy", TORCH_FORMAT, "onnx"])
+def test_an_export_answers_a_missing_or_empty_mask_with_an_error(format: str, tmp_path: Path) -> None:
+    if format == "c" and not shutil.which("cc"):
+        pytest.skip("needs a C compiler")
+    if format == "onnx":
+        pytest.importorskip("onnxruntime")
+    policy = ss.load(run_of(tmp_path / "run", "Choice", Choice))
+    policy.description = replace(policy.description, has_masks=True)
+    made = ss.export(policy.save(tmp_path / "saved.safetensors"), format, out=tmp_path / "policy", env=OpenChoice)
+    act = open_export(Path(made.file), format, policy)()
+    assert act(2, np.array([False, True, False])) == 8
+    with pytest.raises(ValueError, match="allows no action"):
+        act(2, np.zeros(3, bool))
+    with pytest.raises((ValueError, RuntimeError, TypeError)):
+        act(2, None)
+
+
+@pytest.mark.trains
 def test_a_player_of_a_game_names_its_missing_mask(tmp_path: Path) -> None:
     run = ss.train(pytest.importorskip("games").Race, run=tmp_path / "game", show="none", **QUICK)
     count = np.eye(8, dtype=np.float32)[6]
@@ -88,12 +126,17 @@ def test_a_player_of_a_game_names_its_missing_mask(tmp_path: Path) -> None:
         ss.load(run).act({"a": {"observation": count}})
     with pytest.raises(ss.ConfigError, match="a dictionary of masks by agent"):
         ss.load(run).act({"a": count}, action_mask=np.array([1, 0, 0]))
-    (text,) = list_warnings(lambda: ss.load(run).act({"a": count}, action_mask={"a": None}))
-    assert text.startswith("act: give action_mask=")
-    assert "action_masks=False" not in text  # a game refuses that option
+    for masks in ({"a": None}, {"b": np.ones(3)}):
+        with pytest.raises(ss.ConfigError, match="the action_mask of 'a' is missing"):
+            ss.load(run).act({"a": count}, action_mask=masks)
+    with pytest.raises(ss.ConfigError, match="the action_mask of 'b' is missing"):
+        ss.load(run).act({"a": count, "b": count}, action_mask={"a": np.ones(3)})
+    with pytest.raises(ss.ConfigError, match="the action_mask of 'a' allows no action"):
+        ss.load(run).act({"a": count}, action_mask={"a": np.zeros(3)})
     assert ss.load(run).act({"a": count}, action_mask={"a": np.array([1, 0, 0])}) == {"a": 1}
 
 
+@pytest.mark.trains
 def test_without_masks_a_policy_ignores_them_everywhere_and_a_controller_keeps_them(tmp_path: Path) -> None:
     def take_last(obs: object, action_mask: np.ndarray) -> int:
         return int(np.flatnonzero(action_mask)[-1])
@@ -103,12 +146,13 @@ def test_without_masks_a_policy_ignores_them_everywhere_and_a_controller_keeps_t
     )
     assert taken == {0, 1, 2}
     assert (run.verdict.mean, run.verdict.comparisons[0].mean) == (20, 2 + 9)
-    assert not list_warnings(lambda: ss.load(run).act(EMPTY))
+    assert ss.load(run).act(EMPTY) == 2
     assert [each["name"] for each in ss.export(run, "numpy", env=Doors).inputs] == ["observation"]
     with pytest.raises(ss.ConfigError, match="action_masks: false is for a single agent"):
         ss.train(pytest.importorskip("games").Race, action_masks=False, run=tmp_path / "game", show="none", **QUICK)
 
 
+@pytest.mark.trains
 @pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize(
     ("kind", "arguments", "allowed"),
@@ -124,9 +168,11 @@ def test_the_workers_of_a_model_use_masks_where_the_original_does(kind: Any, arg
     model = kind("MlpPolicy", sb3.SubprocVecEnv([BothDoors]), n_steps=64, seed=0, options={"backend": "thread"})
     model.learn(128, Keep(), **arguments)
     assert list_taken(infos) == allowed
-    assert len(list_warnings(lambda: model.predict(EMPTY))) == (len(allowed) < 3)
+    with pytest.raises(ss.ConfigError, match="action_mask is missing") if len(allowed) < 3 else nullcontext():
+        model.predict(EMPTY)
 
 
+@pytest.mark.trains
 def test_the_distribution_of_maskable_ppo_takes_masks() -> None:
     pytest.importorskip("sb3_contrib")
     policy = sb3.MaskablePPO("MlpPolicy", BothDoors()).policy
@@ -134,11 +180,12 @@ def test_the_distribution_of_maskable_ppo_takes_masks() -> None:
     assert distribution.distribution.probs[0].tolist() == pytest.approx([0, 0.5, 0.5], abs=0.01)
 
 
+@pytest.mark.trains
 def test_a_controller_with_state_that_is_never_reset_is_named(tmp_path: Path) -> None:
     class Counter:
         def __call__(self, obs: object) -> int:
             return 1
 
     policy = ss.load(train(tmp_path / "run", base=Counter, show="none")[0])
-    (text,) = list_warnings(lambda: [policy.act(EMPTY, action_mask=OF_INFO) for _ in range(100)])
-    assert "call policy.reset()" in text
+    with pytest.warns(UserWarning, match="call policy.reset"):
+        [policy.act(EMPTY, action_mask=OF_INFO) for _ in range(100)]

@@ -16,6 +16,7 @@ from gymnasium import spaces
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 STRICT = ["-std=c99", "-Wall", "-Wextra", "-pedantic", "-Werror"]
+C_ERRORS = {1: "not finite", 2: "no mask", 3: "the mask allows no action"}
 Act = Callable[[Any, Any], Any]  # from an observation and a mask to an action, within one episode
 
 
@@ -49,7 +50,7 @@ def open_torch(file: Path, format: str, observations: spaces.Space, state_size: 
             parameters, _, action, *state = module(*tensors, *memory)
             memory[:] = [state[0], torch.zeros(1, dtype=torch.bool)] if state_size else []
             if parameters.isnan().any():
-                raise ValueError("not finite")
+                raise ValueError("not finite, or the mask allows no action")
             return action[0].numpy()
 
         return act
@@ -78,7 +79,7 @@ def open_c(file: Path, observations: spaces.Space, actions: spaces.Space, state_
         "    for (int i = 0; i < POLICY_OBSERVATIONS; i++) observation[i] = (policy_input)given[i];\n"
         "    const int code = policy_act(observation, mask, state, action);\n"
         "    for (int i = 0; i < POLICY_ACTIONS; i++) chosen[i] = (double)action[i];\n"
-        "    return code == POLICY_NOT_FINITE;\n"
+        "    return code;\n"
         "}\n"
     )
     subprocess.run(["cc", *STRICT, "-shared", "-fPIC", "main.c", "-o", "main.so"], cwd=file.parent, check=True)
@@ -87,8 +88,8 @@ def open_c(file: Path, observations: spaces.Space, actions: spaces.Space, state_
     def act(state: np.ndarray, obs: Any, mask: Any) -> Any:
         numbers = np.concatenate(list(list_entries(observations, obs)), None, dtype=np.float64)
         action = np.zeros(actions.shape or 1)
-        if library.act(numbers.ctypes, None if mask is None else mask.ctypes, state.ctypes, action.ctypes):
-            raise ValueError("not finite")
+        if code := library.act(numbers.ctypes, None if mask is None else mask.ctypes, state.ctypes, action.ctypes):
+            raise ValueError(C_ERRORS[code])
         return action
 
     return lambda: partial(act, np.zeros(state_size + 1, np.float32))

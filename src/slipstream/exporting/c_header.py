@@ -55,8 +55,18 @@ def _emit_action(s: Standalone, source: CSource) -> None:
         source.statements.append(f"action[{n}] = $_argmax(parameters + {sum(s.head.sizes[:n])}, {size}) + {start};")
 
 
+def _write_checks(s: Standalone) -> Iterator[str]:
+    """Write the statements that set `status` for a state or a mask that is of no use."""
+    if s.memory:
+        yield "if (!state) status = $__NO_STATE;"
+    if s.needs_mask:
+        yield "if (!mask) status = $__NO_MASK;"
+    for branch in s.head.branches if s.head.choices else ():
+        yield f"if (mask && !$_allows(mask + {branch.start}, {branch.stop - branch.start})) status = $__EMPTY_MASK;"
+
+
 def _define_fallback(s: Standalone, source: CSource) -> str:
-    """Define the action for an observation that is not finite: the one that is nearest to 0."""
+    """Define the action that comes with an error: the one that is nearest to 0."""
     if not s.head.choices:
         return source.define_constant("fallback", np.clip(0.0, s.low.numpy(), s.high.numpy()))
     first = s.start.numpy().ravel()
@@ -110,6 +120,8 @@ def write(s: Standalone, path: Path, about: Json) -> None:
         state=s.state_size,
         work=source.size,
         fallback=fallback,
+        mask_rule="must not" if s.needs_mask else "may",
+        checks="".join(f"    {statement}\n" for statement in _write_checks(s)),
         input="double" if has_double_observations(s) else "float",
         output="long" if s.head.choices else "float",
         constants="\n".join(source.constants.values()),

@@ -6,7 +6,7 @@ import os
 import re
 import sys
 from collections.abc import Callable
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -41,8 +41,8 @@ OBSERVATIONS = 1000  # used to verify the file
 TOLERANCE = 1e-4
 LOWEST_OPSET = 13
 NEEDS_CONTROLLER = "the file has none of your code; give the controller to ss.load as base="
-NEEDS_MASK = "Give it the environment's action mask in each step; without that it takes forbidden actions."
-NEEDS_MASK_IN_ACT = "Give `act` the environment's action_mask in each step; without that it takes forbidden actions."
+NEEDS_MASK = "Give it the environment's action mask in each step."
+NEEDS_MASK_IN_ACT = "Give `act` the environment's action_mask in each step."
 SAMPLES = (
     "This policy samples its actions: draw them from the distribution whose parameters the file outputs. Its own "
     "action is only the most likely one."
@@ -237,7 +237,7 @@ def _write_verified_files(
             own = file.with_name(f"{file.stem}.{label}{file.suffix}") if subject.name else file
             own = own.with_name(f"{own.stem}-{i}{own.suffix}") if own in made else own
             seen = verify.select_agent_columns(played, subject, policy.description.agents)
-            seen = seen if subject.head.choices and policy.run.action_masks else replace(seen, mask=None)
+            seen = verify.complete_masks(seen, subject, policy)
             standalone = Standalone(policy, seen.mask is not None, subject, kind.value)
             temporary = own.with_name(f".{os.getpid()}.{own.name}")
             made[own] = temporary, standalone, list(subject.agents.values())
@@ -287,9 +287,8 @@ def _write_verified_files(
 
 
 def _explain_deployment(policy: Policy, standalone: Standalone) -> str:
-    needs_mask = policy.needs_mask and standalone.masks
     of_kind = policy.kind.explain_deployment(policy.description)
-    return " ".join(filter(None, [of_kind, NEEDS_MASK * needs_mask, SAMPLES * (not policy.deterministic)]))
+    return " ".join(filter(None, [of_kind, NEEDS_MASK * standalone.needs_mask, SAMPLES * (not policy.deterministic)]))
 
 
 def describe(policy: Policy, standalone: Standalone) -> Json:

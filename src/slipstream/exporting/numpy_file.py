@@ -43,6 +43,8 @@ def write(standalone: Standalone, path: Path, about: Json) -> None:
     arrays |= get_action_affine(standalone.action_space)
     if is_integer_box(standalone.action_space):
         arrays["integers"] = True
+    if standalone.needs_mask:
+        arrays["needs_mask"] = True
     with path.open("wb") as file:
         np.savez(file, metadata=json.dumps(about), **arrays)
 

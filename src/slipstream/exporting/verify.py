@@ -18,6 +18,7 @@ from slipstream.assembly.environment import make_environment
 from slipstream.config.options import Residual
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs import external
+from slipstream.envs.core import infos
 from slipstream.envs.core.spaces import decode_observations, nest_values
 from slipstream.envs.families.multi_agent.rows import Agents
 from slipstream.errors import RunFailed
@@ -122,6 +123,16 @@ def select_agent_columns(e: Experience, subject: Subject, agents: int) -> Experi
     return Experience(obs, None if e.mask is None else e.mask[:, mine], e.starts[:, mine], present)
 
 
+def complete_masks(e: Experience, subject: Subject, policy: Policy) -> Experience:
+    """Give it masks if the file is to take them, as that of a policy that needs them is in any environment."""
+    head = subject.head
+    if not (head.choices and policy.run.action_masks) or (e.mask is None and not policy.needs_mask):
+        return replace(e, mask=None)
+    mask = np.ones((*e.starts.shape, head.outputs), bool) if e.mask is None else e.mask[..., : head.outputs].copy()
+    mask[infos.find_rows_without_actions(mask, head)] = True  # of finished episodes
+    return replace(e, mask=mask)
+
+
 Outputs = dict[str, Array]  # by name, each [T, B, ...]
 
 
@@ -161,7 +172,7 @@ def run_original_policy(policy: Policy, subject: Subject, e: Experience) -> Outp
         if policy.normalizer.obs:
             seen = np.zeros(rows.shape, np.float32)
             policy.normalizer.observations(rows, seen, columns)
-        mask = None if e.mask is None else e.mask[t, :, : subject.head.outputs]
+        mask = None if e.mask is None else e.mask[t]
         v, _ = policy.value(seen, state, starts)
         params, state = policy.forward(seen, state, starts)
         params = params[:, subject.columns]
@@ -192,7 +203,7 @@ def run_exported_policy(
     for t in range(T):
         arrays = [np.ascontiguousarray(p[t]) for p in parts]
         if e.mask is not None:
-            arrays.append(np.ascontiguousarray(e.mask[t, :, : standalone.head.outputs]))
+            arrays.append(np.ascontiguousarray(e.mask[t]))
         if memory:
             arrays += [state, e.starts[t]]
         made.append(dict(zip(standalone.outputs, run(arrays), strict=True)))

@@ -11,9 +11,6 @@ from slipstream.nets import distributions
 from slipstream.nets.distributions import Head
 from slipstream.rollout import Array
 
-NEEDS_MASK = "this policy was trained with the environment's action masks, and without one it takes forbidden actions"
-LACKS_MASK = f"{NEEDS_MASK}. To act without masks, train with action_masks=False"
-
 
 @dataclass(frozen=True)
 class ActionDistribution:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
 from typing import Any
 
 import torch
@@ -10,8 +9,9 @@ from torch import Tensor, nn
 
 from slipstream.config.values import fold_case
 from slipstream.envs.columns import split_leaves
+from slipstream.envs.core import infos
 from slipstream.errors import ArgumentError, unknown
-from slipstream.policies.action_distribution import LACKS_MASK
+from slipstream.policies.masks import check_mask
 from slipstream.policies.standalone import Standalone
 from slipstream.policies.subjects import TrainedPolicy
 
@@ -38,7 +38,9 @@ class PolicyModule(nn.Module):
         self.output = output
         self.state_size: int = standalone.state_size
         self.value_unit = policy.value_unit
-        self.may_warn_of_mask = policy.needs_mask
+        self.needs_mask = policy.needs_mask and (output != "value" or standalone.by_value)
+        has_entry = policy.description.plant is None and infos.has_action_mask(standalone.space, standalone.head)
+        self.reads_mask_entry = has_entry and policy.run.action_masks and not policy.run.only_mask_method
         self.eval()
 
     def forward(self, obs: Any, mask: Tensor | None = None, state: Tensor | None = None) -> Any:
@@ -56,11 +58,7 @@ class PolicyModule(nn.Module):
             arrays.append(part.to(getattr(torch, expected.dtype)))
         rows = len(arrays[0])
         if standalone.masks:
-            if self.may_warn_of_mask and mask is None:
-                warnings.warn(f"as_module: give the module its argument mask; {LACKS_MASK}", stacklevel=4)
-            self.may_warn_of_mask = False
-            is_allowed = torch.ones(rows, standalone.head.outputs) if mask is None else torch.as_tensor(mask)
-            arrays.append(is_allowed.bool())
+            arrays.append(self._read_mask(obs, mask, rows))
         if standalone.memory:
             arrays += [
                 torch.zeros(rows, self.state_size, dtype=torch.float32) if state is None else state,
@@ -73,6 +71,18 @@ class PolicyModule(nn.Module):
         if state is None:
             return chosen
         return chosen, after[0] if after else state
+
+    def _read_mask(self, obs: Any, mask: Tensor | None, rows: int) -> Tensor:
+        head = self.standalone.head
+        if mask is None and self.reads_mask_entry:
+            mask = obs[infos.MASK]
+        allowed = None if mask is None else torch.atleast_2d(torch.as_tensor(mask))  # type: ignore[no-untyped-call]
+        if allowed is not None and allowed.shape[-1] != head.outputs:  # that of MultiBinary may have one flag for each
+            space = self.standalone.action_space
+            allowed = torch.tensor(infos.to_full_mask(allowed.numpy(), head, space, (len(allowed),)))
+        flags = None if allowed is None else allowed.bool().cpu().numpy()
+        check_mask(flags, head, self.needs_mask, "as_module: the module's argument mask")
+        return torch.ones(rows, head.outputs, dtype=torch.bool) if allowed is None else allowed.bool().expand(rows, -1)
 
     def _select_output(self, parameters: Tensor, value: Tensor, action: Tensor) -> Tensor:
         if self.output == "probabilities":

@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Any, cast
 
 import numpy as np
-from gymnasium import spaces
 
 from slipstream.assembly.architecture import is_value_based
 from slipstream.assembly.builder import make_policy_kind
@@ -47,15 +46,10 @@ from slipstream.experience.normalizer import CLIP
 from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.nets.policy_file import PolicyFile, Usage
-from slipstream.policies.action_distribution import (
-    LACKS_MASK,
-    NEEDS_MASK,
-    ActionDistribution,
-    describe_parameters,
-    describe_q_values,
-)
+from slipstream.policies.action_distribution import ActionDistribution, describe_parameters, describe_q_values
 from slipstream.policies.corrected import CorrectedEpisode, find_base
 from slipstream.policies.finite import require_finite
+from slipstream.policies.masks import check_mask, check_team_masks, require_mask_entry
 from slipstream.policies.resizing import ResizedPolicies
 from slipstream.policies.zero_correction import ADVICE, BEST_NETWORK, NO_CORRECTION, make_zero_correction
 from slipstream.rollout import Array, Environment
@@ -103,7 +97,6 @@ class Policy:
         self.usage = _read_usage(run, loaded)
         self.corrected_episode: CorrectedEpisode | None = None
         self._warned_of_reset = False
-        self._may_warn_of_mask = True
         self._resized: ResizedPolicies[Policy] | None = None
         if run.net.has_tables:
             self._resized = ResizedPolicies(self, run.net, self._rebuild)
@@ -382,8 +375,9 @@ class Policy:
             An action the environment takes, or `B` of them; multi-agent: a dictionary.
 
         Raises:
-            ConfigError: the observation is not finite, or it or the mask does not fit the environment's spaces. The
-                policy's state is then unchanged. It is a ValueError too.
+            ConfigError: the observation is not finite, it or the mask does not fit the environment's spaces, the mask
+                allows no action, or the policy lacks something that it had in training: its mask, a first `reset`, or
+                its controller's `info` or `env`. The policy's state is then unchanged. It is a ValueError too.
         """
         if self.needs_base:
             return self._act_with_base(Situation(obs, None, info, env), deterministic, action_mask, batched)
@@ -411,7 +405,7 @@ class Policy:
                 action_mask = situation.obs[infos.MASK]
             if action_mask is not None:
                 situation = situation._replace(mask=infos.to_full_mask(action_mask, plant.head, plant.action_space))
-        self.note_mask(action_mask is not None, "act: give action_mask=", stacklevel=4)
+            check_mask(situation.mask, plant.head, self.needs_mask)
         is_first = self.corrected_episode is None
         episode = self.corrected_episode or self.begin_corrected_episode()
         if episode.is_alone:
@@ -430,8 +424,11 @@ class Policy:
     ) -> tuple[Policy, Array, Array | None, bool]:
         """Return the policy for the observation's tables, and the results of its `_encode_inputs`."""
         with _explain_inputs(call, obs, self.description.observation_space):
-            if self._is_game:
-                self._check_game_masks(obs, action_mask)
+            is_team = isinstance(self.env, Agents)
+            if is_team and not self.description.has_levels:
+                check_team_masks(self.env, obs, action_mask, self.needs_mask)
+            if self.description.two_players:
+                require_mask_entry("the observation", obs, self.env.encoder.space)
             require_finite(obs)
             if self.description.two_players and infos.strip_mask(obs) is not obs:
                 action_mask = cast(Json, obs)[infos.MASK] if action_mask is None else action_mask
@@ -440,35 +437,9 @@ class Policy:
                 obs = convert_zoo_observation(obs)
             sized = self._find_size(obs, batched)
             rows, mask, many = sized._encode_inputs(obs, action_mask, batched)
-        has_mask = mask is not None
-        if isinstance(self.env, Agents) and not self.description.has_levels:  # it makes masks of its own
-            has_argument = any(each is not None for each in cast(Json, action_mask or {}).values())
-            has_mask = has_argument or any(isinstance(o, dict) and infos.MASK in o for o in cast(Json, obs).values())
-        self.note_mask(has_mask, f"{call}: give action_mask=", stacklevel=4 + (call == "act"))
+            if not is_team:
+                check_mask(mask, sized.env.head, self.needs_mask)
         return sized, rows, mask, many
-
-    @property
-    def _is_game(self) -> bool:
-        """Whether it plays with other agents, in turns or at the same time."""
-        return self.description.two_players or (self.description.team is not None and not self.description.has_levels)
-
-    def _check_game_masks(self, obs: object, action_mask: object) -> None:
-        """Name a missing or misplaced mask, which would otherwise show as an observation that does not fit."""
-        team = self.description.team
-        if team is not None and not isinstance(action_mask, dict | None):
-            raise ConfigError(f"action_mask must be a dictionary of masks by agent, of {self.env.names[:8]}")
-        if team is None:
-            _require_mask_entry("the observation", obs, self.env.encoder.space)
-        elif isinstance(obs, dict):
-            for agent, encoder in zip(team.ids, self.env.encoders, strict=True):
-                _require_mask_entry(f"the observation of {agent!r}", obs.get(agent), encoder.space)
-
-    def note_mask(self, has_mask: bool, remedy: str, stacklevel: int = 2) -> None:
-        """Warn if its first action lacks the mask that it needs. An environment may leave out later ones."""
-        if self._may_warn_of_mask and self.needs_mask and not has_mask:
-            why = NEEDS_MASK if self._is_game else LACKS_MASK  # a game cannot be trained without its masks
-            warnings.warn(f"{remedy}; {why}", stacklevel=stacklevel)
-        self._may_warn_of_mask = False
 
     def _keep_mask(self, mask: Array | None) -> Array | None:
         return mask if self.run.action_masks else None
@@ -529,8 +500,6 @@ class Policy:
         if action_mask is None:
             return rows, None, many
         mask = infos.to_full_mask(action_mask, env.head, env.decoder.space, lead).reshape(len(rows), -1)
-        if not many and not infos.allows_an_action(mask[0], env.head):  # a batch may hold finished episodes
-            warnings.warn("the action mask allows no action, so the policy's choice is arbitrary", stacklevel=5)
         return rows, mask, many
 
     def choose(self, rows: Array, deterministic: bool, mask: Array | None) -> Array:
@@ -581,12 +550,6 @@ def _explain_inputs(call: str, obs: object, space: Space) -> Iterator[None]:
         elif not isinstance(e, ConfigError):
             why = f"obs is not in {format_one_line(space)} ({type(e).__name__}: {e})"
         raise ArgumentError(f"{call}: {why}") from None
-
-
-def _require_mask_entry(name: str, obs: object, space: Space) -> None:
-    """`space` is that of PettingZoo's dictionary without the mask."""
-    if isinstance(obs, dict) and obs.keys() == {"observation"} and not isinstance(space, spaces.Dict):
-        raise ConfigError(f"{name} lacks {infos.MASK!r}; add it, or pass its entry 'observation' and give action_mask=")
 
 
 def _is_batched(obs: Any, space: Space) -> bool:

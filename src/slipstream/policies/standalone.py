@@ -145,6 +145,7 @@ class Standalone(nn.Module):
     The parameters are logits (-1e9 where masked), means and log standard deviations, or Q-values, whose maximum is then
     the value. A policy without a value function gives 0. The action is deterministic, in the environment's units.
     A graph cannot raise, so a row with a number that is not finite gets NaN in its other floats, and keeps its state.
+    So does a row whose mask allows no action, and its action is below the space.
     """
 
     mean: Tensor
@@ -181,6 +182,7 @@ class Standalone(nn.Module):
             self.space = self.last_action.shorten_space(self.space)
             self.encoder = make_observation_encoder(self.space)
         self.masks, self.memory = masks, self.state_size > 0
+        self.needs_mask = masks and policy.needs_mask
         self.by_value = is_value_based(policy.run)
         self.dueling = self.by_value and policy.run.dueling
         self.inputs = list_inputs(self.space)
@@ -248,6 +250,12 @@ class Standalone(nn.Module):
         if not self.has_value:
             value = torch.zeros_like(params[:, 0])
         action = self._act(params)
+        if mask is not None:
+            counts = [mask[:, branch].float().sum(1, keepdim=True) for branch in self.head.branches]
+            is_empty = torch.cat(counts, 1).amin(1, keepdim=True) == 0
+            fault = fault + torch.where(is_empty, math.nan, torch.zeros_like(params[:, :1]))
+            outside = (self.start - 1).reshape(self.action_space.shape).to(action.dtype)
+            action = torch.where(is_empty.reshape(-1, *[1] * outside.ndim), outside, action)
         if self.last_action is not None:
             executed = self.last_action.remember(given, action)
             after = torch.cat([after, executed], -1) if self.network.state_size else executed

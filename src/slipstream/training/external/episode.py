@@ -14,6 +14,7 @@ from slipstream.envs.core import infos
 from slipstream.envs.description import Description
 from slipstream.errors import ArgumentError, ConfigError, abbreviate_value, format_one_line
 from slipstream.experience.streams import Report
+from slipstream.policies.masks import check_mask
 from slipstream.policies.policy import Policy
 from slipstream.rollout import Array
 
@@ -180,8 +181,12 @@ def _encode_mask(env: Description, mask: object) -> Array:
 class FrozenController:
     """A controller that acts by a trained policy and learns nothing."""
 
-    def __init__(self, policy: Policy, deterministic: bool = True) -> None:
-        self.policy, self.description, self.deterministic = policy, policy.description, deterministic
+    def __init__(self, policy: Policy, deterministic: bool = True, is_training: bool = False) -> None:
+        """A program that `is_training` is the environment itself, so a step without a mask allows every action."""
+        self.policy = policy
+        self.description = policy.description
+        self.deterministic = deterministic
+        self.needs_mask = policy.needs_mask and not is_training
 
     def open(self, first: Report, total_reward: float, length: int) -> Play:
         """See `Controller.open`."""
@@ -200,7 +205,7 @@ class _TrainedPlay:
     def advance(self, m: Report) -> None:
         policy = self.controller.policy
         if not (m.terminated or m.truncated):
-            policy.note_mask(m.mask is not None, "send action_mask with each observation")
+            check_mask(m.mask, policy.description.head, self.controller.needs_mask)
         policy.state = self.state
         self.action = policy.choose(m.obs, self.controller.deterministic, m.mask)
         self.state = np.array(policy.state)
