@@ -20,6 +20,7 @@ from slipstream.evaluation.players import StoredPolicy
 from slipstream.examination.given_players import make_unknown_player_error
 from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy
+from slipstream.rollout import Array
 
 PlayerSource = StoredPolicy | Controller  # text may also name a program, a run or a policy file
 
@@ -82,11 +83,18 @@ class TrainedPlayer(MatchPlayer):
         game = self.game
         if self.policy.description.team is None:  # in training it has seen the observations of both players
             ((mover, situation),) = situations.items()
-            return {mover: int(self.policy.act(game.show_to_policy(situation), self.repeats, situation.mask, False))}
+            mask = self._get_mask(situations, mover)
+            return {mover: int(self.policy.act(game.show_to_policy(situation), self.repeats, mask, False))}
         obs = {game.agents[agent]: situations[agent].obs for agent in own}
-        masks = {game.agents[agent]: situations[agent].mask for agent in own}
+        masks = {game.agents[agent]: self._get_mask(situations, agent) for agent in own}
         actions = self.policy.act(obs, self.repeats, masks)
         return {agent: actions[game.agents[agent]] for agent in own}
+
+    def _get_mask(self, situations: Situations, agent: int) -> Array | None:
+        """A game that gives no mask allows every move."""
+        mask = situations[agent].mask
+        choices = self.game.decoders[agent].head.choices
+        return np.ones(choices, bool) if mask is None and choices and self.policy.needs_mask else mask
 
     def watch(self, situations: Situations, own: Collection[int]) -> None:
         if self.policy.state_size:

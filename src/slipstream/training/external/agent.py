@@ -218,7 +218,7 @@ class Agent:
         return self._trained
 
     def _make_stored_controller(self) -> Controller | None:
-        return None if (policy := self._stored_policy) is None else FrozenController(policy, policy.deterministic)
+        return None if (policy := self._stored_policy) is None else FrozenController(policy, policy.deterministic, True)
 
     def _await_start(self) -> None:
         if self._starting is not None:
