@@ -26,7 +26,7 @@ def main() -> None:
     policy = ss.load(run)  # or ss.load("runs/..."), any time later
     env = gym.make("CartPole-v1")
     obs, _ = env.reset(seed=1)
-    policy.reset()  # matters for recurrent policies only
+    policy.reset()  # a recurrent policy needs it
     total, ended = 0.0, False
     while not ended:
         obs, reward, terminated, truncated, _ = env.step(policy.act(obs))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import warnings
 from pathlib import Path
 from typing import Any
 
@@ -88,18 +87,6 @@ def test_an_exclusive_environment_gets_no_further_step(tmp_path: Path) -> None:
     )
     assert "training episodes" in str(result.verdict)
     assert [file.stat().st_size for file in tmp_path.glob("steps-*")] == sizes[-1:]
-
-
-@pytest.mark.trains
-def test_a_loop_without_reset_is_warned(tmp_path: Path) -> None:
-    policy = ss.load(train(Match, tmp_path, total_steps=500, net={"core": "lstm"}, verdict=False))
-    with warnings.catch_warnings(action="error"):
-        for step in range(100):
-            if step % 10 == 0:
-                policy.reset(0)
-            policy.act(np.zeros(2))
-    with pytest.warns(UserWarning, match=r"policy\.reset\(\)"):
-        list(map(policy.act, np.zeros((300, 2))))
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import shutil
 from contextlib import nullcontext
 from dataclasses import replace
@@ -18,6 +19,7 @@ from random_runs import Choice, run_of
 
 import slipstream as ss
 from slipstream import sb3
+from slipstream.policies.corrected import may_have_state
 from slipstream.tools.serve.services import Acting
 
 QUICK = {"total_steps": 300, "workers": 1, "backend": "thread", "verdict": False}
@@ -180,12 +182,62 @@ def test_the_distribution_of_maskable_ppo_takes_masks() -> None:
     assert distribution.distribution.probs[0].tolist() == pytest.approx([0, 0.5, 0.5], abs=0.01)
 
 
-@pytest.mark.trains
-def test_a_controller_with_state_that_is_never_reset_is_named(tmp_path: Path) -> None:
-    class Counter:
-        def __call__(self, obs: object) -> int:
-            return 1
+def test_a_recurrent_policy_acts_only_in_episodes_that_its_caller_has_begun(tmp_path: Path) -> None:
+    policy = ss.load(run_of(tmp_path / "run", "Pendulum-v1", net={"core": "lstm"}))
+    obs = np.float32([0.3, -0.2, 0.1])
+    for call in (policy.act, policy.distribution, copy.deepcopy(policy).act):
+        with pytest.raises(ss.ConfigError, match=r"has a hidden state; call policy\.reset\(\)"):
+            call(obs)
+    with pytest.raises(ss.ConfigError, match="give the module state="):
+        policy.as_module()(obs[None])
+    policy.reset(0)
+    first = policy.act(obs)
+    with pytest.raises(ss.ConfigError, match="hidden states of 1 episodes, and obs is of 2"):
+        policy.act(np.stack([obs, obs]))
+    assert policy.act(obs) != first
+    policy.reset()
+    assert policy.act(np.stack([obs, obs]))[1] == pytest.approx(first, abs=1e-5)
 
+
+class Counter:
+    def reset(self) -> None:
+        self.steps = 0
+
+    def __call__(self, obs: object) -> int:
+        return 1
+
+
+def make_counting_function() -> Any:
+    steps = 0
+
+    def count(obs: object) -> int:
+        nonlocal steps
+        steps += 1
+        return 1
+
+    return count
+
+
+def test_only_a_plain_function_is_known_to_have_no_state() -> None:
+    counter = Counter()
+    with_state = (
+        Counter,
+        counter,
+        counter.__call__,
+        partial(Counter),
+        lambda obs: counter(obs),
+        make_counting_function(),
+    )
+    assert all(map(may_have_state, with_state))
+    assert not any(map(may_have_state, (list_taken, partial(list_taken), lambda obs: EMPTY)))
+
+
+@pytest.mark.trains
+def test_a_controller_with_state_needs_a_first_reset(tmp_path: Path) -> None:
     policy = ss.load(train(tmp_path / "run", base=Counter, show="none")[0])
-    with pytest.warns(UserWarning, match="call policy.reset"):
-        [policy.act(EMPTY, action_mask=OF_INFO) for _ in range(100)]
+    with pytest.raises(ss.ConfigError, match=r"call policy\.reset"):
+        policy.act(EMPTY, action_mask=OF_INFO)
+    policy.reset()
+    assert policy.act(EMPTY, action_mask=OF_INFO) == 1
+    with pytest.raises(ss.ConfigError, match="action_mask is missing"):
+        policy.act(EMPTY)

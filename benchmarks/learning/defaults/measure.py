@@ -73,7 +73,15 @@ def at_random(envs: list[Any], seen: list[Any]) -> list[Any]:
 def by_policy(policy: ss.Policy) -> Choose:
     """A trained policy's deterministic actions."""
 
+    playing: list[Any] = []
+
     def choose(envs: list[Any], seen: list[Any]) -> Any:
+        if policy.state is None or envs[0] not in playing:
+            policy.reset()
+        else:  # finished episodes leave the batch
+            rows = [playing.index(env) for env in envs]
+            policy.state, policy.starts = policy.state[rows], policy.starts[rows]
+        playing[:] = envs
         space = envs[0].observation_space
         batch = concatenate(space, seen, create_empty_array(space, len(seen)))
         actions = policy.act(batch, action_mask=masks_of(envs), batched=True)

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import functools
+import inspect
 import warnings
 from collections.abc import Callable
 from typing import Any
 
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
+from slipstream.envs.controller_copies import copy_controller, list_owners
 from slipstream.envs.controller_sample import find_changed_action, has_other_code
 from slipstream.envs.controllers import ControlledEpisode, Situation, import_controller, is_controller, name_controller
 from slipstream.envs.description import Description
@@ -29,6 +32,14 @@ def find_base(run: Run, objects: UserObjects) -> Callable[..., Any]:
             " A policy file imports no code, and a run only a controller that has an importable name"
         )
     return import_controller(run.base if objects.base is None else objects.base)
+
+
+def may_have_state(controller: Callable[..., Any]) -> bool:
+    """Tell whether each episode gets its own instance of a controller, as of anything but a plain function."""
+    function = controller.func if isinstance(controller, functools.partial) else controller
+    if not inspect.isfunction(function) or list_owners(controller):
+        return True
+    return copy_controller(function)[0] is not function
 
 
 def check_same_base(run: Run, objects: UserObjects, plant: Description) -> None:

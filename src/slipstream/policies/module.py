@@ -46,8 +46,8 @@ class PolicyModule(nn.Module):
     def forward(self, obs: Any, mask: Tensor | None = None, state: Tensor | None = None) -> Any:
         """Return the output `[B, ...]` for a tensor, or for a dictionary or tuple of them, as the space has them.
 
-        A recurrent policy takes each row as the first step of an episode. With a `state [B, state_size]`, which is zero
-        at that step, it returns the output and the next state.
+        A policy with state needs `state [B, state_size]`, which is zero at the first step of an episode. With that
+        argument it returns the output and the next state.
         """
         standalone = self.standalone
         parts = [torch.as_tensor(part) for _, part in split_leaves(standalone.space, obs)]
@@ -60,10 +60,12 @@ class PolicyModule(nn.Module):
         if standalone.masks:
             arrays.append(self._read_mask(obs, mask, rows))
         if standalone.memory:
-            arrays += [
-                torch.zeros(rows, self.state_size, dtype=torch.float32) if state is None else state,
-                torch.zeros(rows, dtype=torch.bool),
-            ]
+            if state is None:
+                raise ArgumentError(
+                    "as_module: this policy has a hidden state; give the module state=torch.zeros(rows, "
+                    "module.state_size) at the start of an episode, and then the state that it returns beside its output"
+                )
+            arrays += [state, torch.zeros(rows, dtype=torch.bool)]
         parameters, value, action, *after = standalone(*arrays)
         if parameters.isnan().any():
             raise ArgumentError("observation: has a number that is not finite")

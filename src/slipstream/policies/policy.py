@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copy
-import inspect
 import os
 import re
 import sys
@@ -47,7 +46,7 @@ from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.nets.policy_file import PolicyFile, Usage
 from slipstream.policies.action_distribution import ActionDistribution, describe_parameters, describe_q_values
-from slipstream.policies.corrected import CorrectedEpisode, find_base
+from slipstream.policies.corrected import CorrectedEpisode, find_base, may_have_state
 from slipstream.policies.finite import require_finite
 from slipstream.policies.masks import check_mask, check_team_masks, require_mask_entry
 from slipstream.policies.resizing import ResizedPolicies
@@ -58,13 +57,11 @@ from slipstream.store.delivery import TUNED_VALUES, read_delivery, read_verdict
 from slipstream.verdict.decision import Delivery
 from slipstream.verdict.tuning import restore_containers
 
-ASSUMED_EPISODE_STEPS = 1_000  # where those of training are not known
-
 
 class Policy:
     """A trained policy with its normalization frozen.
 
-    `act` takes one observation or a batch; recurrent state is kept between calls until `reset`.
+    `act` takes one observation or a batch; a policy with state needs `reset` at the start of each episode.
     """
 
     def __init__(self, run: Run, objects: UserObjects, loaded: checkpoint.Loaded | checkpoint.SavedPolicy) -> None:
@@ -96,12 +93,11 @@ class Policy:
         self.starts: Array = np.ones(0, bool)
         self.usage = _read_usage(run, loaded)
         self.corrected_episode: CorrectedEpisode | None = None
-        self._warned_of_reset = False
         self._resized: ResizedPolicies[Policy] | None = None
         if run.net.has_tables:
             self._resized = ResizedPolicies(self, run.net, self._rebuild)
         self.reset()
-        self._steps_until_warning //= 10  # until the user's first `reset`
+        self._was_reset = False  # by the caller of `act`
 
     @property
     def deterministic(self) -> bool:
@@ -140,6 +136,8 @@ class Policy:
         for name in ("file", "usage", "training_returns", "_recent_returns"):
             setattr(made, name, vars(self)[name])
         made.rng, made.state, made.starts = copy.deepcopy((self.rng, self.state, self.starts), memo)
+        is_whole = self.corrected_episode is None and not self.description.has_levels  # their states are not copied
+        made._was_reset = self._was_reset and is_whole
         return made
 
     @property
@@ -299,6 +297,7 @@ class Policy:
                 "distribution: asking the controller of base would change its state; `as_module` takes its "
                 "action as an input"
             )
+        self._require_reset("distribution")
         sized, rows, mask, many = self._read_inputs("distribution", obs, action_mask, batched)
         state, starts = self._get_state(len(rows))
         seen = sized._normalize_observations(rows)
@@ -341,7 +340,7 @@ class Policy:
         """Reset the hidden state of one environment of a batch, or of all, at the start of an episode."""
         if self.description.has_levels or self.description.turns:
             self.env.forget()
-        self._steps_until_warning = 10 * (2 * self.usage.longest_episode or ASSUMED_EPISODE_STEPS)
+        self._was_reset = True
         self.corrected_episode = None
         if row is None:
             self.state = None
@@ -379,6 +378,7 @@ class Policy:
                 allows no action, or the policy lacks something that it had in training: its mask, a first `reset`, or
                 its controller's `info` or `env`. The policy's state is then unchanged. It is a ValueError too.
         """
+        self._require_reset("act")
         if self.needs_base:
             return self._act_with_base(Situation(obs, None, info, env), deterministic, action_mask, batched)
         return self._act_alone(obs, deterministic, action_mask, batched)
@@ -409,7 +409,6 @@ class Policy:
         is_first = self.corrected_episode is None
         episode = self.corrected_episode or self.begin_corrected_episode()
         if episode.is_alone:
-            self._warn_of_missing_reset()
             action = episode.controller.ask(situation)
         else:
             seen, mask = episode.observe(situation)
@@ -439,6 +438,11 @@ class Policy:
             rows, mask, many = sized._encode_inputs(obs, action_mask, batched)
             if not is_team:
                 check_mask(mask, sized.env.head, self.needs_mask)
+        if self.state_size and self.state is not None and len(self.state) != len(rows):
+            raise ArgumentError(
+                f"{call}: this policy holds the hidden states of {len(self.state)} episodes, and obs is of {len(rows)}; "
+                "keep each episode in its row, or call policy.reset() to begin new ones"
+            )
         return sized, rows, mask, many
 
     def _keep_mask(self, mask: Array | None) -> Array | None:
@@ -446,7 +450,6 @@ class Policy:
 
     def _act_alone(self, obs: object, deterministic: bool | None, action_mask: object, batched: bool | None) -> Any:
         sized, rows, mask, many = self._read_inputs("act", obs, action_mask, batched)
-        self._warn_of_missing_reset()
         raw = self._choose_with(sized, rows, self.deterministic if deterministic is None else deterministic, mask)
         if isinstance(self.env, Agents):
             self.starts = ~(self.env.present[0] | self.env.waits[0])  # absent agents reset their hidden state
@@ -462,26 +465,25 @@ class Policy:
             batched = _is_batched(obs, self.env.encoder.space)
         return self._resized.find_by_rows(self._resized.resizer.count_rows(obs, batched))
 
-    def _warn_of_missing_reset(self) -> None:
-        self._steps_until_warning -= 1
-        if self._steps_until_warning >= 0 or self._warned_of_reset:
-            return
-        self._warned_of_reset = True
-        if kept := self._name_state():
-            warnings.warn(
-                f"this policy {kept} for longer than an episode is expected to last; call policy.reset() at the start "
-                "of each episode",
-                stacklevel=4,
+    def _require_reset(self, call: str) -> None:
+        """A loop that never resets would carry the state of one episode into the next."""
+        if not self._was_reset and self._state_name:
+            raise ArgumentError(
+                f"{call}: this policy {self._state_name}; call policy.reset() at the start of each episode, also of the "
+                "first"
             )
 
-    def _name_state(self) -> str:
+    @cached_property
+    def _state_name(self) -> str:
+        """What it keeps from step to step; the text is empty if it keeps nothing."""
         if self.state_size:
-            core = "" if self.run.network else f" (net.core {self.run.net.core})"
-            return f"is recurrent{core}, and has kept its hidden state"
+            return "has a hidden state"
         if self.description.has_levels:
-            return "is hierarchical, and has kept its subgoal and its clock"
-        if self.needs_base and not inspect.isroutine(find_base(self.run, self.objects)):
-            return "has kept one instance of its controller, with any state of that,"
+            return "is hierarchical, and keeps its subgoal and its clock"
+        if self.needs_base and may_have_state(find_base(self.run, self.objects)):
+            return "keeps one instance of its controller, with any state of that"
+        if self.kind.remembers_action() and not self.is_controller_alone:
+            return "remembers its last action"
         return ""
 
     def _encode_inputs(self, obs: Any, action_mask: Any, batched: bool | None) -> tuple[Array, Array | None, bool]:
@@ -504,6 +506,7 @@ class Policy:
 
     def choose(self, rows: Array, deterministic: bool, mask: Array | None) -> Array:
         """Raw actions for encoded observations `[B, *shape]`; keeps recurrent state."""
+        self._was_reset = False  # the state is now of an episode that no caller of `act` has begun
         mask = self._keep_mask(mask)
         if self._resized is None:
             return self._choose_with(self, rows, deterministic, mask)
