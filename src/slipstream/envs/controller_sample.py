@@ -14,8 +14,7 @@ from slipstream.config.user_objects import ControllerSample
 from slipstream.envs.columns import flatten_value
 from slipstream.envs.controller_fingerprint import compute_controller_fingerprint
 from slipstream.envs.controller_replay import ACTION_TOLERANCE, ControllerReplay, measure_distance
-from slipstream.envs.controllers import Situation, name_controller
-from slipstream.envs.core.fingerprint import fingerprints_differ
+from slipstream.envs.controllers import Situation
 from slipstream.envs.core.spaces import Actions
 from slipstream.errors import ConfigError, abbreviate_value, explain_read_errors
 from slipstream.rollout import Array
@@ -74,6 +73,14 @@ def _pack_steps(controller: Any, decoder: Actions, situations: list[Situation], 
     return arguments.pack_value([rows, actions])
 
 
+def read_sample(sample: ControllerSample) -> tuple[list[Situation], Array]:
+    """Return the situations and the actions of a sample that has steps; raises ConfigError if it is damaged."""
+    with explain_read_errors("base: the stored sample of its actions is damaged"):
+        rows, stored = arguments.unpack_value(base64.b64decode(sample.steps))
+        situations = [Situation(*row) for row in rows[:MAX_SITUATIONS]]
+        return situations, np.reshape(stored, (len(situations), -1)).astype(np.float64)
+
+
 def find_changed_action(controller: Any, decoder: Actions, sample: ControllerSample) -> str:
     """Say how the controller answers the sample differently; the text is empty if it does not.
 
@@ -82,10 +89,7 @@ def find_changed_action(controller: Any, decoder: Actions, sample: ControllerSam
     """
     if not sample.steps:
         return ""
-    with explain_read_errors("base: the stored sample of its actions is damaged"):
-        rows, stored = arguments.unpack_value(base64.b64decode(sample.steps))
-        situations = [Situation(*row) for row in rows[:MAX_SITUATIONS]]
-        stored = np.reshape(stored, (len(situations), -1)).astype(np.float64)
+    situations, stored = read_sample(sample)
     try:
         actions = ControllerReplay(controller, decoder, situations).replay()
     except ConfigError as error:
@@ -95,10 +99,3 @@ def find_changed_action(controller: Any, decoder: Actions, sample: ControllerSam
     worst = int(np.abs(actions - stored).max(1).argmax()) if actions.shape == stored.shape else 0
     now, before = (", ".join(f"{number:.4g}" for number in each[worst, :4]) for each in (actions, stored))
     return f"it gives {now} instead of {before} for the observation {abbreviate_value(situations[worst].obs)}"
-
-
-def has_other_code(controller: Any, name: str, sample: ControllerSample) -> bool:
-    """Tell whether its code or settings differ from those of `name`. Under another name, the same actions suffice."""
-    if sample.steps and name_controller(controller) != name:
-        return False
-    return fingerprints_differ(sample.fingerprint, compute_controller_fingerprint(controller))
