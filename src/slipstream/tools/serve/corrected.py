@@ -55,7 +55,7 @@ class _CorrectedPlay:
             return
         obs = nest_values(self.space, (_convert_leaf(*pair) for pair in split_leaves(self.space, m.raw)))
         try:
-            self.action: Any = self.act(obs, None if m.mask is None else m.mask[0], m.info or {})
+            self.action: Any = self.act(obs, None if m.mask is None else m.mask[0], m.info)
         except ConfigError as error:  # the client gets the message, and the server goes on
             raise ArgumentError(str(error)) from None
 

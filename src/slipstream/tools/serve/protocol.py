@@ -130,7 +130,10 @@ def _parse(line: bytes) -> Json:
         raise ArgumentError(f"the line is not JSON: {e}") from None
     if not isinstance(message, dict):
         raise ArgumentError(f"the line is not a JSON object: {abbreviate_value(message)}")
-    return drop_empty(message)
+    kept = drop_empty(message)
+    if "obs" in kept and message.get("info") in ({}, []):  # for a controller, an empty one is not a missing one
+        kept["info"] = {}
+    return kept
 
 
 def _is_too_deep(message: object) -> bool:
