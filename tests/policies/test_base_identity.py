@@ -13,6 +13,7 @@ from deployments import Boiler, Integrator
 from plants import Valve, open_valve
 
 import slipstream as ss
+from slipstream.tools.serve.protocol import Conversation
 from slipstream.tools.serve.services import Acting
 
 pytestmark = pytest.mark.trains
@@ -52,7 +53,7 @@ def test_a_retuned_controller_is_refused_by_every_command(tmp_path: Path) -> Non
     assert ss.load(run, check_base=False).act(np.zeros(2, np.float32)) == 60
 
     write_rule(tmp_path, limit=6)
-    with pytest.warns(UserWarning, match="settings of rule have changed"):
+    with pytest.raises(ss.ConfigError, match="its code or its settings differ"):
         ss.load(run)
 
     again = ss.train(Valve, config=run / "config.yaml", base=write_rule(tmp_path, 60), run=tmp_path / "again", **SHORT)
@@ -85,7 +86,7 @@ def test_a_controller_that_reads_its_environment_is_known_by_its_code(tmp_path: 
     with pytest.raises(ss.ConfigError, match="reads its environment, which a server does not have"):
         Acting(ss.load(run), sample=False)
     write_rule(tmp_path, offset=60, parameter=", env")
-    with pytest.warns(UserWarning, match="its actions cannot be checked"):
+    with pytest.raises(ss.ConfigError, match="its code or its settings differ"):
         ss.load(run)
 
 
@@ -102,10 +103,35 @@ class Calibrated:
 def test_act_does_not_leave_out_what_the_controller_had_in_training(tmp_path: Path) -> None:
     policy = ss.load(ss.train(Valve, base=Calibrated, run=tmp_path, **SHORT))
     obs = np.zeros(2, np.float32)
-    with pytest.raises(ss.ConfigError, match="the reset of Calibrated has the parameter env"):
+    policy.reset()
+    with pytest.raises(ss.ConfigError, match="env is missing: the controller Calibrated"):
         policy.act(obs)
-    with pytest.warns(UserWarning, match="was given info in training"):
-        assert policy.act(obs, env=Valve()) == 50
+    assert policy.act(obs, env=Valve()) == policy.act(obs) == 50  # only `reset` reads env, and nothing reads info
+
+
+def shut_on_alarm(obs: np.ndarray, info: Any = None) -> float:
+    return 0.0 if obs[1] > 5 or (info or {}).get("alarm") else 55.0
+
+
+def open_on_overflow(obs: np.ndarray, info: Any = None) -> float:
+    return 100.0 if obs[1] > 5 or (info or {}).get("alarm") else 55.0
+
+
+def test_a_safety_branch_keeps_its_code_and_its_info(tmp_path: Path) -> None:
+    run = ss.train(Valve, base=shut_on_alarm, run=tmp_path, **SHORT)
+    with pytest.raises(ss.ConfigError, match=r"is not the controller shut_on_alarm.*its code or its settings differ"):
+        ss.load(run, base=open_on_overflow)
+    policy = ss.load(run)
+    obs = np.zeros(2, np.float32)
+    assert (policy.act(obs, info={}), policy.act(obs, info={"alarm": True})) == (55, 0)
+    with pytest.raises(ss.ConfigError, match="info is missing"):
+        policy.act(obs)
+
+    client = Conversation(Acting(policy, sample=False), token="")
+    client.admitted = True
+    assert b"info is missing" in client.answer(b'{"obs": [0, 0]}')
+    assert b"55" in client.answer(b'{"obs": [0, 0], "info": {}}')
+    assert b"info is missing" in client.answer(b'{"obs": [0, 0], "reward": 0}')
 
 
 @pytest.mark.slow
@@ -124,4 +150,6 @@ def test_using_the_controller_after_training_leaves_the_policy_as_it_is(tmp_path
     obs = {"temperature": np.float32([54]), "demand": np.float32([0])}
     for _ in range(20):
         controller(obs)
-    assert ss.load(result).act(obs) == pytest.approx(4.05)
+    policy = ss.load(result)
+    policy.reset()
+    assert policy.act(obs) == pytest.approx(4.05)

@@ -31,9 +31,7 @@ def compute_controller_fingerprint(controller: Any) -> str:
     given = {}
     if isinstance(controller, functools.partial):
         given = dict(enumerate(controller.args)) | controller.keywords
-        controller = controller.func
-    owner = controller.__self__ if inspect.ismethod(controller) else controller
-    first = owner if inspect.isfunction(owner) or inspect.isclass(owner) else type(owner)
+    owner, first = _find_owner(controller)
     if inspect.isclass(first):
         given = _read_constructor_arguments(first, owner) | given
     definitions = _list_definitions(first)
@@ -42,6 +40,25 @@ def compute_controller_fingerprint(controller: Any) -> str:
     code = [summarize_code(function.__code__, function.__doc__) for function in functions]
     settings = [_summarize_value(_read_variables(each), state) for each in definitions]
     return hash_contents([code, settings, _summarize_value(given, state)])
+
+
+def list_unread_parameters(controller: Any) -> set[str]:
+    """List the names that a controller's functions have as parameters, and that none of them reads."""
+    codes = [each.__code__ for each in _list_definitions(_find_owner(controller)[1]) if inspect.isfunction(each)]
+    named: set[str] = set()
+    for step in (step for code in codes for step in _list_instructions(code)):
+        values = step.argval if isinstance(step.argval, tuple) else (step.argval,)  # one step may load two variables
+        named.update(value for value in values if isinstance(value, str))
+    if named & {"locals", "vars"}:
+        return set()
+    return {name for code in codes for name in code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]} - named
+
+
+def _find_owner(controller: Any) -> tuple[Any, Any]:
+    """Return the function, class or object behind a controller, and the function or class that has its code."""
+    target = controller.func if isinstance(controller, functools.partial) else controller
+    owner = target.__self__ if inspect.ismethod(target) else target
+    return owner, owner if inspect.isfunction(owner) or inspect.isclass(owner) else type(owner)
 
 
 def _read_constructor_arguments(kind: type, instance: object) -> dict[Any, object]:

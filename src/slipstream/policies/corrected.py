@@ -4,19 +4,27 @@ from __future__ import annotations
 
 import functools
 import inspect
-import warnings
 from collections.abc import Callable
 from typing import Any
 
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.envs.controller_copies import copy_controller, list_owners
-from slipstream.envs.controller_sample import find_changed_action, has_other_code
-from slipstream.envs.controllers import ControlledEpisode, Situation, import_controller, is_controller, name_controller
+from slipstream.envs.controller_fingerprint import compute_controller_fingerprint, list_unread_parameters
+from slipstream.envs.controller_sample import find_changed_action, read_sample
+from slipstream.envs.controllers import (
+    ControlledEpisode,
+    Situation,
+    import_controller,
+    is_controller,
+    list_parameters,
+    name_controller,
+)
+from slipstream.envs.core.fingerprint import fingerprints_differ
 from slipstream.envs.description import Description
 from slipstream.envs.residual.forms import make_form
 from slipstream.envs.residual.parameters import list_class_constants, read_own_values
-from slipstream.errors import ConfigError
+from slipstream.errors import ArgumentError, ConfigError
 from slipstream.rollout import Array
 
 
@@ -43,10 +51,9 @@ def may_have_state(controller: Callable[..., Any]) -> bool:
 
 
 def check_same_base(run: Run, objects: UserObjects, plant: Description) -> None:
-    """Warn if the controller's code has changed since training. One that is not at hand is missed when it is to act.
+    """Raise ConfigError if the controller's actions, code or settings have changed since training.
 
-    Raises:
-        ConfigError: its actions have changed.
+    One that is not at hand is missed when it is to act.
     """
     sample = objects.base_sample
     if sample is None:
@@ -55,25 +62,34 @@ def check_same_base(run: Run, objects: UserObjects, plant: Description) -> None:
         controller = find_base(run, objects)
     except ConfigError:
         return
-    name = name_controller(run.base)
-    if change := find_changed_action(controller, plant.decoder, sample):
-        remedy = "Restore that controller, also to the state that it had, or train with this one in a new run"
-        if own := read_own_values(run.residual):
-            values = ", ".join(f"{key} = {value}" for key, value in own.items())
-            remedy = f"Give it as it came, with {values}, as the policy applies the tuned values itself"
-        raise ConfigError(
-            f"base: {name_controller(controller)} has changed, or is not the controller {name} that the policy was "
-            f"trained and tested with: {change}. {remedy}"
-        )
-    if has_other_code(controller, name, sample):
-        evidence = (
-            "its actions on the stored observations have not" if sample.steps else "its actions cannot be checked"
-        )
-        warnings.warn(
-            f"base: the code or the settings of {name} have changed since training, and {evidence}; the verdict is of "
-            "the earlier controller",
-            stacklevel=4,
-        )
+    change = find_changed_action(controller, plant.decoder, sample)
+    if not change and fingerprints_differ(sample.fingerprint, compute_controller_fingerprint(controller)):
+        change = "its code or its settings differ"
+    if not change:
+        return
+    remedy = "Restore that controller, also to the state that it had, or train with this one in a new run"
+    if own := read_own_values(run.residual):
+        values = ", ".join(f"{key} = {value}" for key, value in own.items())
+        remedy = f"Give it as it came, with {values}, as the policy applies the tuned values itself"
+    raise ConfigError(
+        f"base: {name_controller(controller)} has changed, or is not the controller {name_controller(run.base)} that "
+        f"the policy was trained and tested with: {change}. {remedy}; ss.load(..., check_base=False) acts without the "
+        "verdict's evidence"
+    )
+
+
+def list_needed_context(run: Run, objects: UserObjects) -> set[str]:
+    """List those of `env`, `info` and `action_mask` that the controller reads, and that it had in training."""
+    controller = find_base(run, objects)
+    names = list_parameters(controller) - list_unread_parameters(controller)
+    sample = objects.base_sample
+    situations = read_sample(sample)[0] if sample is not None and sample.steps else []
+    needed = names & {"env", "info"}
+    if "info" in needed and situations and situations[0].info is None:  # a batched simulator gives neither
+        needed = set()
+    if "action_mask" in names and any(each.mask is not None for each in situations):
+        needed.add("action_mask")
+    return needed
 
 
 class CorrectedEpisode:
@@ -94,14 +110,16 @@ class CorrectedEpisode:
                 constants=list_class_constants(run.residual),
             )
 
-    def warn_of_missing_context(self, situation: Situation) -> None:
-        """After the first action, name an optional argument that the controller had in training and lacks now."""
-        for name in ("env", "info"):
-            if name in self.controller.call.names and situation._asdict()[name] is None:
-                warnings.warn(
-                    f"act: {self.controller.name} was given {name} in training and in the verdict, and may act "
-                    f"differently without it; give {name}=",
-                    stacklevel=4,
+    def require_context(self, situation: Situation, needed: set[str]) -> None:
+        """Raise ArgumentError if the controller would lack one of the `needed` values in this step."""
+        if self.controller.call is not None:  # its constructor and its `reset` have had theirs
+            needed = needed & self.controller.call.names
+        for name, value in (("env", situation.env), ("info", situation.info), ("action_mask", situation.mask)):
+            if name in needed and value is None:
+                or_empty = ", or an empty one to act without its entries" if name == "info" else ""
+                raise ArgumentError(
+                    f"{name} is missing: the controller {self.controller.name} has read it in training and in the "
+                    f"verdict, and would act differently without it. Give {name} with the observation{or_empty}"
                 )
 
     def observe(self, situation: Situation) -> tuple[object, Array | None]:

@@ -63,7 +63,7 @@ class PolicyModule(nn.Module):
             if state is None:
                 raise ArgumentError(
                     "as_module: this policy has a hidden state; give the module state=torch.zeros(rows, "
-                    "module.state_size) at the start of an episode, and then the state that it returns beside its output"
+                    "module.state_size) at the start of an episode, and then the state that it returns"
                 )
             arrays += [state, torch.zeros(rows, dtype=torch.bool)]
         parameters, value, action, *after = standalone(*arrays)

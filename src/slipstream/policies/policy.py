@@ -46,7 +46,7 @@ from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.nets.policy_file import PolicyFile, Usage
 from slipstream.policies.action_distribution import ActionDistribution, describe_parameters, describe_q_values
-from slipstream.policies.corrected import CorrectedEpisode, find_base, may_have_state
+from slipstream.policies.corrected import CorrectedEpisode, find_base, list_needed_context, may_have_state
 from slipstream.policies.finite import require_finite
 from slipstream.policies.masks import check_mask, check_team_masks, require_mask_entry
 from slipstream.policies.resizing import ResizedPolicies
@@ -391,6 +391,10 @@ class Policy:
             return self.description.outer.encoder
         return separate_entries(plant.encoder, self.run.privileged, has_critic=False)
 
+    @cached_property
+    def _needed_context(self) -> set[str]:
+        return list_needed_context(self.run, self.objects)
+
     def _act_with_base(
         self, situation: Situation, deterministic: bool | None, action_mask: object, batched: bool | None
     ) -> Any:
@@ -406,15 +410,13 @@ class Policy:
             if action_mask is not None:
                 situation = situation._replace(mask=infos.to_full_mask(action_mask, plant.head, plant.action_space))
             check_mask(situation.mask, plant.head, self.needs_mask)
-        is_first = self.corrected_episode is None
         episode = self.corrected_episode or self.begin_corrected_episode()
+        episode.require_context(situation, self._needed_context)
         if episode.is_alone:
             action = episode.controller.ask(situation)
         else:
             seen, mask = episode.observe(situation)
             action = episode.correct(situation, self._act_alone(seen, deterministic, self._keep_mask(mask), False))
-        if is_first:
-            episode.warn_of_missing_context(situation)
         self.corrected_episode = episode
         return action
 
@@ -440,8 +442,8 @@ class Policy:
                 check_mask(mask, sized.env.head, self.needs_mask)
         if self.state_size and self.state is not None and len(self.state) != len(rows):
             raise ArgumentError(
-                f"{call}: this policy holds the hidden states of {len(self.state)} episodes, and obs is of {len(rows)}; "
-                "keep each episode in its row, or call policy.reset() to begin new ones"
+                f"{call}: this policy holds the hidden states of {len(self.state)} episodes, and obs is of "
+                f"{len(rows)}; keep each episode in its row, or call policy.reset() to begin new ones"
             )
         return sized, rows, mask, many
 
@@ -469,8 +471,8 @@ class Policy:
         """A loop that never resets would carry the state of one episode into the next."""
         if not self._was_reset and self._state_name:
             raise ArgumentError(
-                f"{call}: this policy {self._state_name}; call policy.reset() at the start of each episode, also of the "
-                "first"
+                f"{call}: this policy {self._state_name}; call policy.reset() at the start of each episode, also of "
+                "the first"
             )
 
     @cached_property
