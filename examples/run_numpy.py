@@ -24,6 +24,7 @@ OPERATIONS = {  # of a program, on arrays `[B, rows, columns]`; the others are N
     "max": lambda x: x.max(-1, keepdims=True),
     "sigmoid": lambda x: (1 + np.tanh(x / 2)) / 2,
 }
+RANDOM = np.random.default_rng()  # for a policy that samples its actions
 
 
 def make_state(policy: dict[str, Any], count: int = 1) -> np.ndarray:
@@ -32,22 +33,42 @@ def make_state(policy: dict[str, Any], count: int = 1) -> np.ndarray:
 
 
 def act(policy: dict[str, Any], observation: Any, mask: Any = None, state: Any = None) -> Any:
-    """The best actions `[B, ...]` for raw observations `[B, ...]`, or for a Dict or Tuple of such arrays.
+    """The actions `[B, ...]` for raw observations `[B, ...]`, or for a Dict or Tuple of such arrays.
 
     `mask [B, actions]` is True where an action is allowed. `state`, from `make_state`, is updated in place.
     """
     require_mask(policy, mask)
     x = run_program(policy, observation, state) if "program" in policy else run_layers(policy, observation)
     if policy["kind"] in ("gaussian", "squashed", "noisy"):
-        x = x[:, : len(policy["sizes"])]
-        x = x if policy["kind"] == "gaussian" else np.tanh(x)
+        x = choose_numbers(policy, x)
         action = np.clip(policy["middle"] + policy["stretch"] * x, policy["low"], policy["high"])
         return np.rint(action).astype(int) if "integers" in policy else action
+    if "samples" in policy:
+        x = draw_scores(policy, x)
     if mask is not None:
         x = np.where(mask, x, -np.inf)
     choices = np.split(x, np.cumsum(policy["sizes"])[:-1], -1)
     best = np.stack([c.argmax(-1) for c in choices], -1) + policy["start"]
     return best[:, 0] if policy["kind"] == "categorical" else best
+
+
+def choose_numbers(policy: dict[str, Any], x: np.ndarray) -> np.ndarray:
+    """Continuous actions in units of half their range, from their means and log standard deviations."""
+    mean, log_std = np.split(x, 2, -1)
+    noise = RANDOM.standard_normal(mean.shape) if "samples" in policy else 0.0
+    if policy["kind"] == "squashed":
+        return np.tanh(mean + np.exp(np.clip(log_std, -20, 2)) * noise)
+    if policy["kind"] == "noisy":
+        return np.clip(np.tanh(mean) + np.exp(log_std) * noise, -1, 1)
+    return mean + np.exp(log_std) * noise
+
+
+def draw_scores(policy: dict[str, Any], x: np.ndarray) -> np.ndarray:
+    """The largest score is a sample of logits, or an epsilon-greedy choice by Q-values."""
+    if "epsilon" not in policy:
+        return x + RANDOM.gumbel(size=x.shape)
+    is_random = RANDOM.random((len(x), len(policy["sizes"]))) < policy["epsilon"]
+    return np.where(np.repeat(is_random, policy["sizes"], -1), RANDOM.random(x.shape), x)
 
 
 def require_mask(policy: dict[str, Any], mask: Any) -> None:
@@ -77,6 +98,8 @@ def run_layers(policy: dict[str, Any], observation: Any) -> np.ndarray:
         x = x @ policy[f"policy.{i}.weight"] + policy[f"policy.{i}.bias"]
         if i < layers - 1:
             x = ACTIVATIONS[str(policy["activation"])](x)
+    if "log_std" in policy:
+        x = np.hstack([x, np.tile(policy["log_std"], (len(x), 1))])
     return x
 
 

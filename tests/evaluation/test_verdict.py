@@ -9,6 +9,7 @@ from typing import Any
 import gymnasium as gym
 import numpy as np
 import pytest
+from exported import open_numpy
 from own_envs import Target
 from plants import PI, Alternate, Brittle, Calendar, Idle, Logged, Match, Room, Unseeded, Weather, name_sign
 
@@ -60,8 +61,14 @@ def test_a_policy_samples_where_deterministic_actions_fail(tmp_path: Path, capsy
         assert set(policy.act(np.zeros((50, 2)))) == {0, 1}
         assert len(set(policy.act(np.zeros((50, 2)), deterministic=True))) == 1
     assert ss.evaluate(result).mean == pytest.approx(4.5, abs=0.6)
-    ss.export(result, "numpy", out=tmp_path / "policy.npz")
-    assert "samples its actions" in capsys.readouterr().err
+    assert set(policy.as_module()(np.zeros((50, 2))).tolist()) == {0, 1}
+    assert len(set(policy.as_module(deterministic=True)(np.zeros((50, 2))).tolist())) == 1
+    for flags, count in ([], 2), (["--deterministic"], 1):
+        out = tmp_path / f"{count}.npz"
+        assert cli.run(["export", str(result.directory), "--out", str(out), *flags]) == 0
+        assert "samples its actions" in capsys.readouterr().out
+        act = open_numpy(out)()
+        assert len({act(np.zeros(2), None) for _ in range(50)}) == count
 
 
 @pytest.mark.trains

@@ -35,6 +35,8 @@ class ExportArguments:
     """The ONNX opset, from 13 on, for an older runtime; default: that of torch's exporter."""
     base: str | None = None
     """The controller of a policy that was trained with --base, as `file.py:NAME`; a run finds it by itself."""
+    deterministic: bool | None = None
+    """Whether the file gives the deterministic action, or a sample; default: as the policy acts."""
     json: bool = False
     """Print one JSON object."""
 
@@ -43,7 +45,15 @@ def run_command(arguments: list[str]) -> int:
     """Run `slipstream export`, and return the exit code."""
     a = parse_options(ExportArguments, arguments, "slipstream export")
     e = export(
-        a.run, a.format, out=a.out, tolerance=a.tolerance, env=a.env, network=a.network, opset=a.opset, base=a.base
+        a.run,
+        a.format,
+        out=a.out,
+        tolerance=a.tolerance,
+        env=a.env,
+        network=a.network,
+        opset=a.opset,
+        base=a.base,
+        deterministic=a.deterministic,
     )
     if a.json:
         put(e.to_dict())

@@ -15,9 +15,12 @@ from slipstream.config.values import Json
 from slipstream.envs.core.spaces import is_integer_box, list_leaf_paths
 from slipstream.exporting.c_source import CSource
 from slipstream.exporting.translation import join_affines, translate_policy
+from slipstream.nets.distributions import LOG_STD
+from slipstream.policies.action_distribution import EPSILON
 from slipstream.policies.standalone import Standalone
 
 TEMPLATE = Path(__file__).with_name("policy.h.in")
+SAMPLING = Path(__file__).with_name("sampling.h.in")
 
 
 def make_identifier(stem: str) -> str:
@@ -36,14 +39,34 @@ def _write_observation(s: Standalone, source: CSource) -> str:
     return f"(float)((observation[i] - {offsets}[i]) * {factors}[i])"
 
 
+def _write_number(s: Standalone) -> str:
+    """Write element i of the raw continuous action."""
+    if not s.samples:
+        return "parameters[i]" if s.head.kind == "gaussian" else "$_tanh(parameters[i])"
+    log_std = f"parameters[{len(s.head.sizes)} + i]"
+    if s.head.kind == "squashed":
+        return f"$_tanh(parameters[i] + $_draw_noise($_clip({log_std}, {LOG_STD[0]}f, {LOG_STD[1]}f)))"
+    if s.head.kind == "noisy":
+        return f"$_clip($_tanh(parameters[i]) + $_draw_noise({log_std}), -1.0f, 1.0f)"
+    return f"(parameters[i] + $_draw_noise({log_std}))"
+
+
+def _write_choice(s: Standalone, first: int, size: int) -> str:
+    """Write the index that one discrete component chooses."""
+    scores = f"parameters + {first}, {size}"
+    if not s.samples:
+        return f"$_argmax({scores})"
+    return f"$_draw_greedy({scores}, {EPSILON}f)" if s.by_value else f"$_draw_choice({scores})"
+
+
 def _emit_action(s: Standalone, source: CSource) -> None:
     """Emit the statements that compute `action` from `parameters`."""
     if not s.head.choices:
         bounds = (np.clip(bound.numpy(), -3e38, 3e38) for bound in (s.middle, s.stretch, s.low, s.high))
         middle, stretch, low, high = map(source.define_constant, ("middle", "stretch", "low", "high"), bounds)
-        mean = "parameters[i]" if s.head.kind == "gaussian" else "$_tanh(parameters[i])"
+        raw = _write_number(s)
         source.emit_loop(
-            len(s.head.sizes), f"action[i] = $_clip({middle}[i] + {stretch}[i] * {mean}, {low}[i], {high}[i])"
+            len(s.head.sizes), f"action[i] = $_clip({middle}[i] + {stretch}[i] * {raw}, {low}[i], {high}[i])"
         )
         if is_integer_box(s.action_space):
             source.emit_loop(
@@ -52,7 +75,7 @@ def _emit_action(s: Standalone, source: CSource) -> None:
         return
     source.emit_loop(s.head.outputs, "if (mask && !mask[i]) parameters[i] = -1e9f")
     for n, (size, start) in enumerate(zip(s.head.sizes, s.start.reshape(-1).tolist(), strict=True)):
-        source.statements.append(f"action[{n}] = $_argmax(parameters + {sum(s.head.sizes[:n])}, {size}) + {start};")
+        source.statements.append(f"action[{n}] = {_write_choice(s, sum(s.head.sizes[:n]), size)} + {start};")
 
 
 def _write_checks(s: Standalone) -> Iterator[str]:
@@ -120,6 +143,8 @@ def write(s: Standalone, path: Path, about: Json) -> None:
         state=s.state_size,
         work=source.size,
         fallback=fallback,
+        choice="sampled (see $_seed)" if s.samples else "deterministic",
+        sampling=SAMPLING.read_text(encoding="utf-8") if s.samples else "",
         mask_rule="must not" if s.needs_mask else "may",
         checks="".join(f"    {statement}\n" for statement in _write_checks(s)),
         input="double" if has_double_observations(s) else "float",

@@ -43,10 +43,8 @@ LOWEST_OPSET = 13
 NEEDS_CONTROLLER = "the file has none of your code; give the controller to ss.load as base="
 NEEDS_MASK = "Give it the environment's action mask in each step."
 NEEDS_MASK_IN_ACT = "Give `act` the environment's action_mask in each step."
-SAMPLES = (
-    "This policy samples its actions: draw them from the distribution whose parameters the file outputs. Its own "
-    "action is only the most likely one."
-)
+SAMPLES = "This policy samples its actions, and so does the file."
+NOT_AS_TESTED = "This policy samples its actions, but the file gives the most likely one, as was asked."
 NEEDS_CORRECTION = "these are the values that the correction needs; the verdict is of both together"
 
 
@@ -105,11 +103,12 @@ def export(
     opset: int | None = None,
     base: Any = None,
     network: object = None,
+    deterministic: bool | None = None,
 ) -> Export:
     """Export a run's latest policy to a file that runs without Slipstream, and verify it against the original.
 
     The file includes normalization. For a batch of raw observations it returns the distribution parameters, the value
-    and the deterministic action in the environment's units. A multi-agent policy gives one file for each network.
+    and the action in the environment's units. A multi-agent policy gives one file for each network.
 
     Args:
         run: a run directory, a checkpoint in it, a policy file, or the result of `train`.
@@ -124,6 +123,7 @@ def export(
         env_kwargs: arguments that override the run's, for the environment that the file is verified with.
         opset: the ONNX opset, from 13 on, for an older runtime; default: that of torch's exporter.
         base: the controller of a run with `base`, if it cannot be imported. The file holds only its correction.
+        deterministic: whether the file gives the deterministic action, or a sample. Default: as the policy acts.
 
     Raises:
         ConfigError: no policy there, a format that cannot take its network, or an extra that is missing.
@@ -149,6 +149,8 @@ def export(
         has_asked = policy.parameters and not policy.run.residual.races_gains
         format = "json" if policy.is_controller_alone and has_asked and opset is None else "onnx"
     if format in ("policy", *OF_VALUES):
+        if deterministic not in (None, policy.deterministic):
+            raise ConfigError(f"deterministic: the format {format} cannot hold that choice; give it to `act` instead")
         suffix = SUFFIX if format == "policy" else f".{format}"
         file = Path(out) if out is not None else get_artifact_path(Path(run), policy, "exports", suffix)
         return _export_unverified(run, format, policy, file)
@@ -159,6 +161,9 @@ def export(
     policy = policy.choose_network()
     if reason := explain_lack_of_module(policy):
         raise ConfigError(f"{Path(run)}: {reason}")
+    samples = not (policy.deterministic if deterministic is None else deterministic)
+    if samples and policy.kind.remembers_action():
+        raise ConfigError("deterministic: a correction that remembers its last action has only a deterministic export")
     file = Path(out) if out is not None else get_artifact_path(Path(run), policy, "exports", kind.suffix)
     if file.is_dir():
         raise ConfigError(f"out: {file} is a directory")
@@ -167,13 +172,7 @@ def export(
     except (FileExistsError, NotADirectoryError) as e:
         raise ConfigError(f"out: cannot make {file.parent}: {e.strerror}") from None
     _warn_of_verdict(policy)
-    if not policy.deterministic:
-        print(
-            "warning: this policy samples its actions by default, but the exported action is the deterministic one; "
-            "sample from the exported distribution parameters, or export the format policy",
-            file=sys.stderr,
-        )
-    return _write_verified_files(run, format, policy, file, tolerance, opset)
+    return _write_verified_files(run, format, policy, file, tolerance, opset, samples)
 
 
 def _warn_of_verdict(policy: Policy) -> None:
@@ -221,7 +220,7 @@ def _export_unverified(run: Any, format: str, policy: Policy, file: Path) -> Exp
 
 @use_one_thread()
 def _write_verified_files(
-    run: Any, format: str, policy: Policy, file: Path, tolerance: float, opset: int | None
+    run: Any, format: str, policy: Policy, file: Path, tolerance: float, opset: int | None, samples: bool
 ) -> Export:
     """Write each network's file to a temporary name, verify all, and only then rename them."""
     from slipstream.exporting import formats, verify
@@ -238,7 +237,7 @@ def _write_verified_files(
             own = own.with_name(f"{own.stem}-{i}{own.suffix}") if own in made else own
             seen = verify.select_agent_columns(played, subject, policy.description.agents)
             seen = verify.complete_masks(seen, subject, policy)
-            standalone = Standalone(policy, seen.mask is not None, subject, kind.value)
+            standalone = Standalone(policy, seen.mask is not None, subject, kind.value, samples)
             temporary = own.with_name(f".{os.getpid()}.{own.name}")
             made[own] = temporary, standalone, list(subject.agents.values())
             about = (
@@ -249,7 +248,7 @@ def _write_verified_files(
             )
             formats.write(kind, format, standalone, temporary, about)
             theirs = verify.run_exported_policy(standalone, kind.read(temporary, standalone), seen)
-            ours = verify.run_original_policy(policy, subject, seen)
+            ours = verify.run_original_policy(policy, subject, seen, samples)
             if policy.run.network and subject.head.choices and not standalone.by_value:
                 ours, theirs = (verify.centre_logits(subject.head, each) for each in (ours, theirs))
             for name, gap in verify.measure_differences(subject.head, ours, theirs).items():
@@ -288,7 +287,14 @@ def _write_verified_files(
 
 def _explain_deployment(policy: Policy, standalone: Standalone) -> str:
     of_kind = policy.kind.explain_deployment(policy.description)
-    return " ".join(filter(None, [of_kind, NEEDS_MASK * standalone.needs_mask, SAMPLES * (not policy.deterministic)]))
+    sentences = [of_kind] if of_kind else []
+    if standalone.needs_mask:
+        sentences.append(NEEDS_MASK)
+    if standalone.samples:
+        sentences.append(SAMPLES)
+    elif not policy.deterministic:
+        sentences.append(NOT_AS_TESTED)
+    return " ".join(sentences)
 
 
 def describe(policy: Policy, standalone: Standalone) -> Json:
@@ -307,6 +313,7 @@ def describe(policy: Policy, standalone: Standalone) -> Json:
         "inputs": [asdict(i) for i in standalone.inputs],
         "outputs": standalone.outputs,
         "has_value": standalone.has_value,
+        "samples": standalone.samples,
         **({"deployment": text} if (text := _explain_deployment(policy, standalone)) else {}),
         "observation_space": str(standalone.space),
         "action_space": str(standalone.action_space),

@@ -15,7 +15,8 @@ from slipstream.envs.core.spaces import is_integer_box, list_leaf_paths
 from slipstream.experience.normalizer import CLIP
 from slipstream.exporting.translation import join_affines, translate_policy
 from slipstream.nets.activations import IN_NUMPY
-from slipstream.nets.distributions import MASKED
+from slipstream.nets.distributions import LOG_STD, MASKED
+from slipstream.policies.action_distribution import EPSILON
 from slipstream.policies.standalone import Standalone, get_action_affine
 from slipstream.rollout import Array
 
@@ -45,6 +46,10 @@ def write(standalone: Standalone, path: Path, about: Json) -> None:
         arrays["integers"] = True
     if standalone.needs_mask:
         arrays["needs_mask"] = True
+    if standalone.samples:
+        arrays["samples"] = True
+    if standalone.samples and standalone.by_value:
+        arrays["epsilon"] = EPSILON
     with path.open("wb") as file:
         np.savez(file, metadata=json.dumps(about), **arrays)
 
@@ -83,6 +88,7 @@ def read(path: Path, standalone: Standalone) -> Callable[[Sequence[Array]], Sequ
     """Load a file as examples/run_numpy.py does, as a function from the exported inputs to all outputs."""
     with np.load(path) as opened:
         file = dict(opened)
+    rng = np.random.default_rng(0)
 
     def run(arrays: Sequence[Array]) -> Sequence[Array]:
         given = dict(zip((each.name for each in standalone.inputs), arrays, strict=True))
@@ -99,7 +105,7 @@ def read(path: Path, standalone: Standalone) -> Callable[[Sequence[Array]], Sequ
             params = np.where(given["mask"], params, MASKED)
         if standalone.by_value:
             value = params.max(-1)
-        action = _choose_action(file, params).astype(standalone.action_space.dtype)
+        action = _choose_action(file, params, rng).astype(standalone.action_space.dtype)
         outputs = [params, value, action.reshape(count, *standalone.action_space.shape), state]
         return outputs[: len(standalone.outputs)]
 
@@ -153,12 +159,25 @@ def _apply_network(file: dict[str, Array], name: str, x: Array, layer_norm: bool
     return x
 
 
-def _choose_action(file: dict[str, Array], params: Array) -> Array:
+def _draw_scores(file: dict[str, Array], params: Array, rng: np.random.Generator) -> Array:
+    if "epsilon" not in file:
+        return params + rng.gumbel(size=params.shape)
+    is_random = np.repeat(rng.random((len(params), len(file["sizes"]))) < file["epsilon"], file["sizes"], -1)
+    return np.where(is_random & (params > MASKED), rng.random(params.shape), params)
+
+
+def _choose_action(file: dict[str, Array], params: Array, rng: np.random.Generator) -> Array:
     if "start" in file:
-        parts = np.split(params, np.cumsum(file["sizes"])[:-1], -1)
+        scores = _draw_scores(file, params, rng) if "samples" in file else params
+        parts = np.split(scores, np.cumsum(file["sizes"])[:-1], -1)
         return np.asarray(np.stack([part.argmax(-1) for part in parts], -1) + file["start"])
-    mean = params[:, : len(file["sizes"])]
-    if file["kind"] != "gaussian":
-        mean = np.tanh(mean)
+    mean, log_std = np.split(params, 2, -1)
+    noise = rng.standard_normal(mean.shape) if "samples" in file else 0.0
+    if file["kind"] == "squashed":
+        mean = np.tanh(mean + np.exp(np.clip(log_std, *LOG_STD)) * noise)
+    elif file["kind"] == "noisy":
+        mean = np.clip(np.tanh(mean) + np.exp(log_std) * noise, -1, 1)
+    else:
+        mean = mean + np.exp(log_std) * noise
     action = np.clip(file["middle"] + file["stretch"] * mean, file["low"], file["high"])
     return np.asarray(np.rint(action) if "integers" in file else action)

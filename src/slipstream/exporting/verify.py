@@ -32,6 +32,8 @@ from slipstream.rollout import Array, Environment
 
 LEAST_LOGIT = -60.0  # below it, float32 has no probability
 COPIES = 4
+MAX_SCORE = 6.5  # equal distributions exceed it with a probability below 2 exp(-6.5² / 2), which is 1e-9
+ROUNDING = 1e-3  # relative; a smaller difference of two samples says nothing of their distributions
 MAX_EPISODE_STEPS = 60  # episodes are truncated here, so that the data contains resets
 
 
@@ -159,8 +161,8 @@ class _LastActions:
         return np.hstack([self.executed, np.ones((len(correction), 1))], dtype=np.float32)
 
 
-def run_original_policy(policy: Policy, subject: Subject, e: Experience) -> Outputs:
-    """Parameters, values, actions and states, by the code that acts in training and evaluation."""
+def run_original_policy(policy: Policy, subject: Subject, e: Experience, samples: bool) -> Outputs:
+    """Parameters, values, actions, states and any `sample`, by the code that acts in training and evaluation."""
     state = np.zeros((e.starts.shape[1], policy.state_size), np.float32)
     made, columns = [], np.resize(list(subject.agents) or [0], e.starts.shape[1])
     last = _LastActions(policy.description.outer.action_space) if policy.kind.remembers_action() else None
@@ -177,6 +179,7 @@ def run_original_policy(policy: Policy, subject: Subject, e: Experience) -> Outp
         params, state = policy.forward(seen, state, starts)
         params = params[:, subject.columns]
         action = subject.decoder.decode(distributions.compute_mode(subject.head, params, mask))
+        drawn = {"sample": subject.decoder.decode(policy.sample(subject.head, params, mask))} if samples else {}
         if is_value_based(policy.run) and policy.run.dueling:
             params = v[:, None] + params - params.mean(-1, keepdims=True)
         if mask is not None:
@@ -186,7 +189,7 @@ def run_original_policy(policy: Policy, subject: Subject, e: Experience) -> Outp
             value = np.zeros_like(value)
         if last is not None:
             after = np.hstack([after, last.execute(action)])
-        made.append({"parameters": params, "value": value, "action": action, "state_after": after})
+        made.append({"parameters": params, "value": value, "action": action, "state_after": after} | drawn)
     return _stack_steps(made)
 
 
@@ -242,13 +245,15 @@ def measure_differences(head: distributions.Head, one: Outputs, other: Outputs) 
     """The largest difference of each output, relative where numbers are larger than 1.
 
     Two different discrete actions count by the policy's preference between them, which is 0 for a tie. A different
-    shape or dtype counts as infinite.
+    shape or dtype counts as infinite, and so do samples of another distribution.
     """
     largest = {}
     for output, b in other.items():
         name, a = output.removesuffix("_after"), one[output]
         if a.shape != b.shape or (name == "action" and a.dtype != b.dtype):
             largest[name] = float("inf")
+        elif name == "action" and "sample" in one:
+            largest[name] = 0.0 if _are_samples_alike(a, one["sample"], b) else float("inf")
         elif name == "action" and head.choices:
             largest[name] = _measure_choice_margin(head, one["parameters"], a != b)
         elif name == "action" and a.dtype.kind != "f":  # rounding differs only on the boundary between two integers
@@ -258,6 +263,19 @@ def measure_differences(head: distributions.Head, one: Outputs, other: Outputs) 
             gap = np.abs(a - b) / np.maximum(1, np.abs(a))
             largest[name] = float("inf") if np.isnan(gap).any() else float(gap.max())
     return largest
+
+
+def _are_samples_alike(mode: Array, ours: Array, theirs: Array) -> bool:
+    """Compare two samples `[T, B, ...]` by their offsets and their distances from the deterministic actions.
+
+    With equal distributions, each difference is symmetric about 0, so Hoeffding's bound holds for their score.
+    """
+    one, other = (each.astype(np.float64) - mode for each in (ours, theirs))
+    for gaps in (one - other, np.abs(one) - np.abs(other)):
+        large = np.where(np.abs(gaps) <= ROUNDING * np.maximum(1, np.abs(mode)), 0, gaps)
+        if not (np.abs(large.sum((0, 1))) <= MAX_SCORE * np.sqrt(np.square(large).sum((0, 1)))).all():
+            return False
+    return True
 
 
 def _measure_choice_margin(head: distributions.Head, params: Array, differ: Array) -> float:

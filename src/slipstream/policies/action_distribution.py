@@ -11,6 +11,8 @@ from slipstream.nets import distributions
 from slipstream.nets.distributions import Head
 from slipstream.rollout import Array
 
+EPSILON = 0.05  # the probability of a random action where a value-based policy samples
+
 
 @dataclass(frozen=True)
 class ActionDistribution:

@@ -21,12 +21,13 @@ OUTPUTS = ("action", "probabilities", "q_values", "value", "parameters")
 class PolicyModule(nn.Module):
     """A frozen copy of a policy, from a batch of raw observations to one output. It is differentiable in its input."""
 
-    def __init__(self, policy: TrainedPolicy, output: str) -> None:
+    def __init__(self, policy: TrainedPolicy, output: str, deterministic: bool) -> None:
         """Raises ConfigError if the policy has no such output."""
         super().__init__()
         if (output := fold_case(output)) not in OUTPUTS:
             raise unknown("output", output, OUTPUTS)
-        self.standalone = standalone = Standalone(policy, masks=bool(policy.description.head.choices))
+        samples = output == "action" and not deterministic
+        self.standalone = standalone = Standalone(policy, bool(policy.description.head.choices), samples=samples)
         has_output = {
             "probabilities": standalone.masks and not standalone.by_value,
             "q_values": standalone.by_value,

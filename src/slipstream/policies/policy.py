@@ -45,7 +45,7 @@ from slipstream.experience.normalizer import CLIP
 from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.nets.policy_file import PolicyFile, Usage
-from slipstream.policies.action_distribution import ActionDistribution, describe_parameters, describe_q_values
+from slipstream.policies.action_distribution import EPSILON, ActionDistribution, describe_parameters, describe_q_values
 from slipstream.policies.corrected import CorrectedEpisode, find_base, list_needed_context, may_have_state
 from slipstream.policies.finite import require_finite
 from slipstream.policies.masks import check_mask, check_team_masks, require_mask_entry
@@ -254,13 +254,14 @@ class Policy:
         warnings.warn(f"{BEST_NETWORK if self.usage.network_beats_base else NO_CORRECTION}; {ADVICE}", stacklevel=3)
         return made
 
-    def as_module(self, output: str = "action") -> Any:
+    def as_module(self, output: str = "action", deterministic: bool | None = None) -> Any:
         """Return a frozen torch module from a batch of the environment's observations to one differentiable output.
 
         It is called as `module(obs, mask=None, state=None)`. With `base` it is the correction, as an export is.
 
         Args:
             output: `action`, `probabilities`, `q_values` or `value`, as in `distribution`, or the raw `parameters`.
+            deterministic: as in `act`; sampled actions come from torch's generator.
 
         Raises:
             ConfigError: the policy has no such output, is multi-agent, or has only the export format `policy`.
@@ -273,7 +274,7 @@ class Policy:
             raise ArgumentError(f"as_module: {reason}")
         if self.description.team is not None:
             raise ArgumentError("as_module: this policy is multi-agent; `export` writes a file for each network")
-        return PolicyModule(policy, output)
+        return PolicyModule(policy, output, policy.deterministic if deterministic is None else deterministic)
 
     @property
     def value_unit(self) -> float:
@@ -520,9 +521,13 @@ class Policy:
         self.starts = np.zeros(len(rows), bool)
         if deterministic:
             return distributions.compute_mode(head, params, mask)
+        return self.sample(head, params, mask)
+
+    def sample(self, head: distributions.Head, params: Array, mask: Array | None) -> Array:
+        """Draw raw actions for the network's outputs `[B, P]`."""
         if is_value_based(self.run):
-            choose = EpsilonGreedy(head, len(rows))
-            choose.epsilon[:] = 0.05
+            choose = EpsilonGreedy(head, len(params))
+            choose.epsilon[:] = EPSILON
             return choose(params, self.rng, mask)
         return distributions.sample(head, params, self.rng, mask)
 

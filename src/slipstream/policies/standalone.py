@@ -36,6 +36,7 @@ from slipstream.nets.tables import Tables
 from slipstream.nets.torsos.module import TorsoModule
 from slipstream.policies.action_memory import ActionMemory
 from slipstream.policies.error_module import ErrorModule
+from slipstream.policies.sampling import draw_numbers, draw_scores
 from slipstream.policies.subjects import Subject, TrainedPolicy, list_subjects
 from slipstream.rollout import Array
 
@@ -143,7 +144,7 @@ class Standalone(nn.Module):
     True where an episode begins and the state is ignored.
 
     The parameters are logits (-1e9 where masked), means and log standard deviations, or Q-values, whose maximum is then
-    the value. A policy without a value function gives 0. The action is deterministic, in the environment's units.
+    the value. A policy without a value function gives 0. The action is in the environment's units.
     A graph cannot raise, so a row with a number that is not finite gets NaN in its other floats, and keeps its state.
     So does a row whose mask allows no action, and its action is below the space.
     """
@@ -156,14 +157,25 @@ class Standalone(nn.Module):
     low: Tensor
     high: Tensor
 
-    def __init__(self, policy: TrainedPolicy, masks: bool, subject: Subject | None = None, value: bool = True) -> None:
-        """`masks`: whether the environment has action masks. `subject`: of a team; `value`: it is an output."""
+    def __init__(
+        self,
+        policy: TrainedPolicy,
+        masks: bool,
+        subject: Subject | None = None,
+        value: bool = True,
+        samples: bool = False,
+    ) -> None:
+        """`masks`: whether the environment has action masks. `subject`: of a team; `value`: it is an output.
+
+        With `samples`, the action is drawn by the generator of whatever runs the module.
+        """
         super().__init__()
         subject = subject or list_subjects(policy)[0]
         self.encoder, self.shape, self.head = subject.encoder.without_errors, subject.encoder.shape, subject.head
         self.errors = ErrorModule(subject.encoder.error_features) if subject.encoder.errors else None
         self.space = subject.encoder.space
         self.kind = policy.kind
+        self.samples = samples
         self.has_value = subject.has_value
         self.network = subject.network.requires_grad_(False)
         self.network.spread = None  # for learning only
@@ -249,7 +261,7 @@ class Standalone(nn.Module):
             value = params.amax(-1)
         if not self.has_value:
             value = torch.zeros_like(params[:, 0])
-        action = self._act(params)
+        action = self._act(params, mask)
         if mask is not None:
             counts = [mask[:, branch].float().sum(1, keepdim=True) for branch in self.head.branches]
             is_empty = torch.cat(counts, 1).amin(1, keepdim=True) == 0
@@ -268,12 +280,12 @@ class Standalone(nn.Module):
         outputs = {"parameters": params, "value": value, "action": action, "state_after": after}
         return tuple(outputs[name] for name in self.outputs)
 
-    def _act(self, params: Tensor) -> Tensor:
+    def _act(self, params: Tensor, mask: Tensor | None) -> Tensor:
         kind = torch.from_numpy(np.zeros(0, self.action_space.dtype)).dtype
-        if self.head.kind in ("gaussian", "squashed", "noisy"):
-            mean = params.chunk(2, -1)[0]
-            mean = mean if self.head.kind == "gaussian" else torch.tanh(mean)
-            chosen = self.middle + self.stretch * mean
+        if self.samples and self.head.choices:
+            params = draw_scores(self.head, params, mask, self.by_value)
+        if not self.head.choices:
+            chosen = self.middle + self.stretch * self._choose_numbers(params)
             chosen = chosen if kind.is_floating_point else chosen.round()
             chosen = torch.minimum(torch.maximum(chosen, self.low), self.high)
         elif self.head.kind == "multi":
@@ -282,6 +294,12 @@ class Standalone(nn.Module):
         else:
             return params.argmax(-1) + self.start
         return chosen.to(kind).reshape(-1, *self.action_space.shape)
+
+    def _choose_numbers(self, params: Tensor) -> Tensor:
+        if self.samples:
+            return draw_numbers(self.head, params)
+        mean = params.chunk(2, -1)[0]
+        return mean if self.head.kind == "gaussian" else torch.tanh(mean)
 
 
 def get_action_affine(space: Space) -> dict[str, Array]:
