@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from pathlib import Path
 from typing import Any
 
@@ -30,7 +31,7 @@ class Arm(gym.Env):
 
 
 @pytest.mark.slow
-def test_other_keys_and_bounds_are_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_other_keys_and_bounds_are_named(tmp_path: Path) -> None:
     run = ss.train(Arm, run=tmp_path / "a", **SMALL)
     moved = {"keys": ["speed", "tilt"]}
     with pytest.raises(ss.ConfigError, match=r"\['speed'\] is at another position"):
@@ -39,12 +40,12 @@ def test_other_keys_and_bounds_are_named(tmp_path: Path, capsys: pytest.CaptureF
         ss.train(Arm, env_kwargs=moved, init=run.directory, run=tmp_path / "b", **SMALL)
     with pytest.raises(ss.ConfigError, match="another position"):
         ss.resume(run, env_kwargs=moved, total_steps=2_000, show="none")
-    ss.evaluate(run, 1, env=Arm)
-    assert "space" not in capsys.readouterr().err
-    ss.evaluate(run, 1, env_kwargs={"keys": ["angle", "velocity"], "torque": 10})
-    said = capsys.readouterr().err
-    assert "matched by their order" in said
-    assert "the action space is Box(-10.0, 10.0" in said
+    with warnings.catch_warnings(action="error", category=UserWarning):
+        ss.evaluate(run, 1, env=Arm)
+    with pytest.raises(ss.ConfigError, match=r"observations are \['angle'\], \['velocity'\], but"):
+        ss.evaluate(run, 1, env_kwargs={"keys": ["angle", "velocity"]})
+    with pytest.warns(UserWarning, match=r"the action space is Box\(-10.0, 10.0"):
+        ss.evaluate(run, 1, env_kwargs={"torque": 10})
     ss.train(Arm, env_kwargs={"torque": 10}, init=run.directory, run=tmp_path / "c", **SMALL)
     assert "the action space is Box(-10.0, 10.0" in (tmp_path / "c" / "log.jsonl").read_text()
 

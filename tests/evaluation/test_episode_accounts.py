@@ -257,6 +257,7 @@ def test_an_evaluation_takes_spare_indices_where_there_are_any(env: type, reuses
 def test_a_policy_can_be_copied_with_its_hidden_state(tmp_path: Path) -> None:
     run = ss.train(Room, total_steps=300, workers=1, net={"core": "lstm"}, run=tmp_path, show="none", verdict=False)
     policy = ss.load(run)
+    policy.reset()
     policy.act([3.0])
     twin = copy.deepcopy(policy)
     assert [policy.act([1.0]) for _ in range(3)] == [twin.act([1.0]) for _ in range(3)]

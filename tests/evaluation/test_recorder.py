@@ -136,14 +136,14 @@ def test_one_module_opens_the_files_of_a_delivery(won: Path) -> None:
 
 
 @pytest.mark.slow
-def test_two_tunings_of_one_class_are_two_players(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_two_tunings_of_one_class_are_two_players(tmp_path: Path) -> None:
     limits = {"energy": "controller"}
     run = ss.train(House, base=Curve(), against=Curve(0), constraints=limits, total_steps=1_000, run=tmp_path, **QUICK)
     assert run.verdict.rules == ("the controller Curve", "the controller Curve of against")
     assert (run.verdict.outcome, run.verdict.comparisons[1].outcome) == ("lost", "worse")
     assert ss.judge(tmp_path, base=Curve(), show="none").outcome == "lost"  # though `against` is not at hand
-    ss.export(ss.load(run, "last").checkpoint, "policy", base=Curve())
-    assert "this policy has lost its test" in capsys.readouterr().err
+    with pytest.warns(UserWarning, match="this policy has lost its test"):
+        ss.export(ss.load(run, "last").checkpoint, "policy", base=Curve())
     assert "needs the run's own Curve" in ss.evaluate(run, 6, against=Curve(0.9)).metrics["energy"].note
 
 

@@ -54,6 +54,7 @@ def assert_close(now: np.ndarray, then: np.ndarray, subject: str) -> None:
 
 def act_again(policy: ss.Policy, pairs: Pairs) -> Pairs:
     """Give a policy the stored observations in their order."""
+    policy.reset()
     env = None
     if has_base(policy):  # a controller may read the state of its environment
         env = make_plain_env(policy.run.env, policy.run.env_kwargs)

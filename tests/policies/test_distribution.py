@@ -30,8 +30,9 @@ def test_probabilities_are_those_of_the_sampled_actions(tmp_path: Path) -> None:
     sampled = policy.act(np.tile(obs, (20_000, 1)), deterministic=False, action_mask=np.tile(mask, (20_000, 1)))
     assert found.probabilities == pytest.approx(np.bincount(sampled) / 20_000, abs=0.015)
     assert (found.probabilities[1], found.q_values, found.mean) == (0, None, None)
-    by_module = policy.as_module("probabilities")(torch.tensor(OBSERVATIONS))
-    assert by_module.numpy() == pytest.approx(policy.distribution(OBSERVATIONS).probabilities, abs=1e-5)
+    by_module = policy.as_module("probabilities")(torch.tensor(OBSERVATIONS), mask)
+    masks = np.tile(mask, (len(OBSERVATIONS), 1))
+    assert by_module.numpy() == pytest.approx(policy.distribution(OBSERVATIONS, masks).probabilities, abs=1e-5)
     with pytest.raises(ss.ConfigError, match="has no q_values; it has action, probabilities, value"):
         policy.as_module("q_values")
 
@@ -90,6 +91,7 @@ def test_the_module_takes_raw_observations_and_has_their_gradient(options: dict[
 def test_a_distribution_reads_the_hidden_state_and_leaves_it(tmp_path: Path) -> None:
     policy = ss.load(run_of(tmp_path / "run", "Pendulum-v1", net={"core": "lstm"}))
     obs = np.float32([0.3, -0.2, 0.1])
+    policy.reset()
     actions = []
     for _ in range(3):
         means = [policy.distribution(obs).mean[0] for _ in range(2)]
@@ -98,9 +100,14 @@ def test_a_distribution_reads_the_hidden_state_and_leaves_it(tmp_path: Path) -> 
     assert len(set(actions)) == 3
 
 
-def assert_bad_readings_are_skipped(begin_episode: Any) -> None:
+def begin_episode(policy: ss.Policy) -> ss.Policy:
+    policy.reset()
+    return policy
+
+
+def assert_bad_readings_are_skipped(begin: Any) -> None:
     good = {"temperature": np.float32([0.5]), "demand": np.float32([0.2])}
-    plain, disturbed = begin_episode(), begin_episode()
+    plain, disturbed = begin(), begin()
     expected = [plain(good, None)[0] for _ in range(4)]
     assert len(set(expected)) == 4
     for reading, action in zip((np.nan, np.inf, -np.inf, np.nan), expected, strict=True):
@@ -118,7 +125,7 @@ def test_a_reading_that_is_not_finite_is_an_error_and_leaves_the_state(format: s
     run = run_of(tmp_path / "run", "Boiler", Boiler, net={"core": "lstm"})
     file = Path(ss.export(run, format, out=tmp_path / "policy", env=Boiler).file)
     if format == "policy":
-        assert_bad_readings_are_skipped(lambda: ss.load(file).act)
+        assert_bad_readings_are_skipped(lambda: begin_episode(ss.load(file)).act)
     else:
         assert_bad_readings_are_skipped(open_export(file, format, ss.load(run)))
 
@@ -127,7 +134,7 @@ def test_a_reading_that_is_not_finite_is_an_error_and_leaves_the_state(format: s
 def test_such_a_reading_does_not_reach_the_controller(tmp_path: Path) -> None:
     run = ss.train(Boiler, base=Integrator, total_steps=200, workers=1, verdict=False, run=tmp_path, show="none")
     for which in ("", "last"):
-        policy = ss.load(run, which)
+        policy = begin_episode(ss.load(run, which))
         obs = {"temperature": np.float32([54]), "demand": np.float32([0.2])}
         expected = [policy.act(obs)[0] for _ in range(2)]
         policy.reset()

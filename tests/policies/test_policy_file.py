@@ -31,6 +31,7 @@ KINDS: dict[str, tuple[str, Any, dict[str, Any]]] = {
 
 def actions(policy: ss.Policy, space: gym.Space[Any]) -> list[Any]:
     space.seed(0)
+    policy.reset()
     return [np.asarray(policy.act(space.sample())).tolist() for _ in range(30)]
 
 

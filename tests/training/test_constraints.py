@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import warnings
 from pathlib import Path
 from typing import Any
 
@@ -30,7 +31,7 @@ SMALL_MODEL = {"model_updates": 10, "policy_updates": 5, "horizon": 4, "round_st
     ],
 )
 def test_a_feasible_policy_replaces_a_controller_that_violates_the_limit(
-    options: dict[str, Any], tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    options: dict[str, Any], tmp_path: Path
 ) -> None:
     options = options | {"base": run_half, "constraints": {"cost": LIMIT}}
     run = ss.train(Turbine, run=tmp_path / "run", show="none", **options)
@@ -40,8 +41,8 @@ def test_a_feasible_policy_replaces_a_controller_that_violates_the_limit(
     assert verdict.metrics["cost"].other_mean == 25
     assert "violates a limit" in str(verdict)
     exported = tmp_path / "policy.safetensors"
-    ss.export(run, "policy", out=exported)
-    assert "constraints" not in capsys.readouterr().err
+    with warnings.catch_warnings(action="error", category=UserWarning):
+        ss.export(run, "policy", out=exported)
     test = ss.evaluate(ss.load(exported, base=run_half), env=Turbine, seed=5, metrics={"cost": "sum"})
     assert test.metrics["cost"].mean < LIMIT
     assert test.mean > 0.85 * OPTIMUM
@@ -49,15 +50,15 @@ def test_a_feasible_policy_replaces_a_controller_that_violates_the_limit(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("role", ["base", "against"])
-def test_an_infeasible_policy_is_not_advised(role: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_infeasible_policy_is_not_advised(role: str, tmp_path: Path) -> None:
     options = {role: lambda obs: np.float32([0]), "algorithm": "ppo", "total_steps": 2_000}
     verdict = ss.train(Turbine, constraints={"cost": ">= 101"}, run=tmp_path, show="none", **options).verdict
     assert verdict.comparisons[0].outcome == "better"
     assert str(verdict).splitlines()[1].startswith("No feasible policy was found")
     assert not verdict.beats_base
     assert "export" not in verdict.advice
-    ss.export(tmp_path, "policy")
-    assert "its constraints. No feasible policy was found" in capsys.readouterr().err
+    with pytest.warns(UserWarning, match=r"its constraints\. No feasible policy was found"):
+        ss.export(tmp_path, "policy")
 
 
 @pytest.mark.slow

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import sys
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
@@ -21,6 +20,7 @@ from slipstream.store.delivery import find_verdict_of_weights
 from slipstream.system.files import replace_path
 from slipstream.verdict.result import describe_infeasibility, join_sentences
 from slipstream.version import __version__
+from slipstream.warning import warn
 
 if TYPE_CHECKING:
     from slipstream.policies.policy import Policy
@@ -178,14 +178,14 @@ def export(
 def _warn_of_verdict(policy: Policy) -> None:
     verdict = None if policy.file else find_verdict_of_weights(policy.snapshot())
     if verdict is not None and verdict.outcome == "lost" and not policy.usage.follows_base:
-        print(f"warning: this policy has lost its test: {verdict.outcome_reason}", file=sys.stderr)
+        warn("learning", f"this policy has lost its test: {verdict.outcome_reason}")
     if policy.run.constraints and (verdict is None or not verdict.feasible or policy.usage.follows_base):
         text = join_sentences(
-            "warning: no verdict shows that this policy meets its constraints.",
+            "no verdict shows that this policy meets its constraints.",
             describe_infeasibility(verdict) if verdict else "",
             "The controller is delivered unchanged." if policy.usage.follows_base else "",
         )
-        print(text, file=sys.stderr)
+        warn("option", text)
 
 
 def _export_unverified(run: Any, format: str, policy: Policy, file: Path) -> Export:

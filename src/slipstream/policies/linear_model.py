@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import warnings
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -18,6 +17,7 @@ from slipstream.policies.loading import load
 from slipstream.policies.policy import Policy
 from slipstream.rollout import Array
 from slipstream.store import checkpoint
+from slipstream.warning import warn
 
 
 @dataclass(frozen=True)
@@ -94,7 +94,7 @@ def linear_model(run: str | os.PathLike[str]) -> LinearModel:
     """
     model = read_linear_model(run)
     if model.is_closed_loop:
-        warnings.warn(f"linear_model: {model.description}", stacklevel=2)
+        warn("option", f"linear_model: {model.description}")
     return model
 
 

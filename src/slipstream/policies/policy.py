@@ -6,7 +6,6 @@ import copy
 import os
 import re
 import sys
-import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -48,6 +47,7 @@ from slipstream.nets.policy_file import PolicyFile, Usage
 from slipstream.policies.action_distribution import EPSILON, ActionDistribution, describe_parameters, describe_q_values
 from slipstream.policies.corrected import CorrectedEpisode, find_base, list_needed_context, may_have_state
 from slipstream.policies.finite import require_finite
+from slipstream.policies.input_names import require_same_names
 from slipstream.policies.masks import check_mask, check_team_masks, require_mask_entry
 from slipstream.policies.resizing import ResizedPolicies
 from slipstream.policies.zero_correction import ADVICE, BEST_NETWORK, NO_CORRECTION, make_zero_correction
@@ -56,6 +56,7 @@ from slipstream.store import checkpoint
 from slipstream.store.delivery import TUNED_VALUES, read_delivery, read_verdict
 from slipstream.verdict.decision import Delivery
 from slipstream.verdict.tuning import restore_containers
+from slipstream.warning import warn
 
 
 class Policy:
@@ -216,7 +217,10 @@ class Policy:
         if not self.run.network:
             return self.inner_module
         if self.normalizer.obs:
-            warnings.warn("this network needs standardized observations; see observation_statistics", stacklevel=2)
+            warn(
+                "option",
+                "this network needs normalized observations; see observation_statistics",
+            )
         return self.inner_module.network
 
     @property
@@ -251,7 +255,7 @@ class Policy:
             made = Policy(*make_zero_correction(self.run, self.objects, self.description, self.snapshot()))
             made.usage = replace(self.usage, follows_tuned=False, samples=False)
             made.file = self.file
-        warnings.warn(f"{BEST_NETWORK if self.usage.network_beats_base else NO_CORRECTION}; {ADVICE}", stacklevel=3)
+        warn("option", f"{BEST_NETWORK if self.usage.network_beats_base else NO_CORRECTION}; {ADVICE}")
         return made
 
     def as_module(self, output: str = "action", deterministic: bool | None = None) -> Any:
@@ -638,15 +642,18 @@ def open_environments(
 
 
 def check_spaces(policy: Policy, env: Environment) -> None:
-    """Warn of spaces whose meaning has changed since training.
+    """Check an environment's spaces, and warn of those whose bounds or kinds have changed since training.
 
     Raises:
         ConfigError: the policy cannot act in the environment, which is then closed.
     """
     try:
         described = description.describe(env)
-        for warning in list_space_changes(policy.adapt_to_spaces(described), described):
-            print(f"warning: {warning}", file=sys.stderr)
+        trained = policy.adapt_to_spaces(described)
+        changes = list_space_changes(trained, described)
+        require_same_names(trained, described)
+        for change in changes:
+            warn("option", change)
     except ConfigError:
         env.close()
         raise
