@@ -109,7 +109,7 @@ def test_poker_is_sampled_and_its_exploitability_is_openspiel_s(tmp_path: Path) 
     for state, row in zip(table.states, table.action_probability_array, strict=True):
         obs = np.array([*state.information_state_tensor(), *np.eye(2)[state.current_player()]], np.float32)
         agent = f"player_{state.current_player()}"
-        row[1] = np.mean([policy.act({agent: obs})[agent] for _ in range(300)])
+        row[1] = np.mean([policy.act({agent: obs}, action_mask={agent: np.ones(2)})[agent] for _ in range(300)])
         row[0] = 1 - row[1]
     found = arena([policy, "random"], 20).to_dict()["players"][0]
     assert found["exploitability"] == pytest.approx(exploitability.exploitability(game, table), abs=0.04)

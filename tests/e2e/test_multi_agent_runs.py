@@ -99,6 +99,7 @@ def test_a_multi_agent_run_is_replayed_resumed_and_shown(tmp_path: Path) -> None
     assert ss.replay(run, env=Band).updates == more.updates
     policy, env = ss.load(run, env=Band), Band()
     seen, _ = env.reset(0)
+    policy.reset()
     for _ in range(6):  # agents leave one after the other, and the environment refuses actions of others
         chosen = policy.act(seen)
         assert list(chosen) == env.agents

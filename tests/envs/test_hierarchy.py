@@ -172,6 +172,7 @@ def test_a_run_is_replayed_and_resumed(algorithm: str, tmp_path: Path) -> None:
     ss.resume(run, total_steps=2_500, show="none", env=Plane)
     assert ss.replay(tmp_path / "r", env=Plane).identical
     policy, env = ss.load(run, env=Plane), Plane()
+    policy.reset()
     assert env.action_space.contains(policy.act(env.reset(seed=0)[0]))
 
 

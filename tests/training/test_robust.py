@@ -197,6 +197,7 @@ def test_a_limit_on_travel_holds_in_a_plain_loop_and_in_the_module(limited: ss.R
     assert (travel.mean, travel.other_mean) == pytest.approx(verdict.travel["action_0"], rel=1e-5)
     assert travel.other_mean < travel.mean <= 2 * travel.other_mean
     policy = ss.load(limited)
+    policy.reset()
     module = policy.as_module()
     state = torch.zeros(1, module.state_size)
 

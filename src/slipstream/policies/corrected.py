@@ -116,10 +116,11 @@ class CorrectedEpisode:
             needed = needed & self.controller.call.names
         for name, value in (("env", situation.env), ("info", situation.info), ("action_mask", situation.mask)):
             if name in needed and value is None:
-                or_empty = ", or an empty one to act without its entries" if name == "info" else ""
+                or_empty = "; an empty one is accepted" if name == "info" else ""
                 raise ArgumentError(
                     f"{name} is missing: the controller {self.controller.name} has read it in training and in the "
-                    f"verdict, and would act differently without it. Give {name} with the observation{or_empty}"
+                    f"verdict, and would act differently without it. Give it to act as {name}=, or to a server in each "
+                    f"line{or_empty}"
                 )
 
     def observe(self, situation: Situation) -> tuple[object, Array | None]:

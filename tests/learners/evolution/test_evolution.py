@@ -176,6 +176,7 @@ def test_a_server_acts_alike(trained: Path) -> None:
     policy = ss.load(trained)
     env = Oven()
     obs, _ = env.reset(seed=0)
+    policy.reset()
     with serving(trained) as (_, port):
         assert Client(port, env).episode().act(obs, None) == pytest.approx(policy.act(obs), abs=1e-4)
 

@@ -79,6 +79,7 @@ def test_the_model_is_the_plant_in_its_own_units(cart: ss.Result) -> None:
     obs, _ = env.reset(seed=0)
     window = np.zeros(len(model.states))
     action = np.zeros(1)
+    policy.reset()
     for _ in range(70):
         window = np.concatenate([obs, action, window[:-3]])
         action = policy.act(obs)
@@ -124,6 +125,7 @@ def test_the_projection_of_many_sensors_gives_the_policys_actions(tmp_path: Path
     assert model.projection.shape == (model.outputs, len(model.features)) == (model.outputs, 60)
     obs, _ = env.reset(seed=0)
     window, action = np.zeros(len(model.states)), np.zeros(1)
+    policy.reset()
     for _ in range(40):
         newest = np.append(model.projection @ obs + model.offset, action)
         window = np.concatenate([newest, window[: -len(newest)]])
