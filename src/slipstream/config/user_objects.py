@@ -33,10 +33,12 @@ class ControllerSample:
     Attributes:
         steps: some of its situations and its actions in them, as text; empty if they cannot be replayed.
         fingerprint: of its code and settings.
+        wide_fingerprint: also of what it uses of the user's other modules; empty if that is not known.
     """
 
     steps: str = ""
     fingerprint: str = ""
+    wide_fingerprint: str = ""
 
 
 class CallIdentity:

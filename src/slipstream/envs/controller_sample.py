@@ -36,12 +36,12 @@ def take_sample(
 
     The sample has no steps if they are too large, or if the actions depend on more than the situations.
     """
-    fingerprint = compute_controller_fingerprint(controller)
+    fingerprints = compute_controller_fingerprint(controller), compute_controller_fingerprint(controller, is_wide=True)
     actions = np.array([flatten_value(decoder.space, action) for _, action in steps], np.float64)
     count = int(np.clip(REPLAY_SECONDS / max(action_seconds, 1e-9), MIN_SITUATIONS, MAX_SITUATIONS))
     first = min(count, first_episode, len(steps), FIRST_SITUATIONS)
     if not first:
-        return ControllerSample("", fingerprint)
+        return ControllerSample("", *fingerprints)
     for size in dict.fromkeys((count, first, 1)):
         with suppress(ConfigError, arguments.Unstorable, RecursionError):  # it may refuse situations out of order
             chosen = _choose_steps(actions, min(first, size), size)
@@ -49,8 +49,8 @@ def take_sample(
                 controller, decoder, [steps[index][0] for index in chosen], actions[: min(first, size)]
             )
             if len(packed) <= MAX_BYTES:
-                return ControllerSample(base64.b64encode(packed).decode(), fingerprint)
-    return ControllerSample("", fingerprint)
+                return ControllerSample(base64.b64encode(packed).decode(), *fingerprints)
+    return ControllerSample("", *fingerprints)
 
 
 def _choose_steps(actions: Array, first: int, count: int) -> list[int]:
