@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import sys
+from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 import cloudpickle
@@ -68,3 +71,40 @@ def test_state_comments_and_another_process_change_nothing(name: str) -> None:
     expected = compute_controller_fingerprint(define(name))
     assert compute_controller_fingerprint(used) == expected
     assert compute_controller_fingerprint(cloudpickle.loads(cloudpickle.dumps(used))) == expected
+
+
+HELPERS = """
+UPPER = 21.0
+MODE = "safe"
+last_price = 24.0
+
+def clip(x):
+    return min(x, 22.0)
+
+def shift(x, by=23.0):
+    return x + by
+"""
+USER = """
+import own_helpers
+from own_helpers import shift
+
+def rule(obs):
+    return own_helpers.clip(shift(obs)) if own_helpers.MODE == "safe" else own_helpers.UPPER * own_helpers.last_price
+"""
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_seen"),
+    [("21.0", "1", True), ("22.0", "1", True), ("23.0", "1", True), ("safe", "fast", True), ("24.0", "1", False)],
+)
+def test_the_wide_fingerprint_sees_the_users_other_modules(
+    old: str, new: str, is_seen: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fingerprints = set()
+    for source in (HELPERS, HELPERS.replace(old, new)):
+        module = ModuleType("own_helpers")
+        module.__file__ = str(tmp_path / "own_helpers.py")
+        exec(source, vars(module))
+        monkeypatch.setitem(sys.modules, "own_helpers", module)
+        fingerprints.add(compute_controller_fingerprint(define("rule", USER), is_wide=True))
+    assert len(fingerprints) == 1 + is_seen

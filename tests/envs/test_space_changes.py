@@ -42,7 +42,7 @@ def test_other_keys_and_bounds_are_named(tmp_path: Path) -> None:
         ss.resume(run, env_kwargs=moved, total_steps=2_000, show="none")
     with warnings.catch_warnings(action="error", category=UserWarning):
         ss.evaluate(run, 1, env=Arm)
-    with pytest.raises(ss.ConfigError, match=r"observations are \['angle'\], \['velocity'\], but"):
+    with pytest.raises(ss.ConfigError, match=r"\['angle'\], \['velocity'\], but the policy"):
         ss.evaluate(run, 1, env_kwargs={"keys": ["angle", "velocity"]})
     with pytest.warns(UserWarning, match=r"the action space is Box\(-10.0, 10.0"):
         ss.evaluate(run, 1, env_kwargs={"torque": 10})

@@ -2,6 +2,7 @@
 
 It covers the functions and classes of the controller's module that the controller names, and all numbers that these
 read: alone, in arrays, in containers and in plain records. A variable that the code changes is state, and no setting.
+The wide checksum follows the controller into the user's other modules, and covers texts that are single words.
 """
 
 from __future__ import annotations
@@ -10,23 +11,27 @@ import dataclasses
 import dis
 import functools
 import inspect
+import sys
 import zlib
 from collections.abc import Iterator
 from contextlib import suppress
 from types import CodeType, SimpleNamespace
 from typing import Any
 
+import gymnasium
 import numpy as np
 
 from slipstream.envs.core.fingerprint import LIBRARIES, hash_contents, summarize_code
+from slipstream.envs.core.module_state import is_users_module
 
 MAX_DEPTH = 6  # of containers, which may contain themselves
+ATTRIBUTE_LOADS = ("LOAD_METHOD", "LOAD_ATTR")
 MUTATORS = frozenset(
     ("add", "append", "clear", "extend", "fill", "insert", "pop", "popitem", "remove", "setdefault", "sort", "update")
 )
 
 
-def compute_controller_fingerprint(controller: Any) -> str:
+def compute_controller_fingerprint(controller: Any, is_wide: bool = False) -> str:
     """Return `PYTHON:CHECKSUM`."""
     given = {}
     if isinstance(controller, functools.partial):
@@ -34,12 +39,12 @@ def compute_controller_fingerprint(controller: Any) -> str:
     owner, first = _find_owner(controller)
     if inspect.isclass(first):
         given = _read_constructor_arguments(first, owner) | given
-    definitions = _list_definitions(first)
+    definitions = _list_definitions(first, is_wide)
     functions = list(filter(inspect.isfunction, definitions))
     state = {name for function in functions for name in _list_changed_names(function.__code__)}
     code = [summarize_code(function.__code__, function.__doc__) for function in functions]
-    settings = [_summarize_value(_read_variables(each), state) for each in definitions]
-    return hash_contents([code, settings, _summarize_value(given, state)])
+    settings = [_summarize_value(_read_variables(each, is_wide), state, is_wide) for each in definitions]
+    return hash_contents([code, settings, _summarize_value(given, state, is_wide)])
 
 
 def list_unread_parameters(controller: Any) -> set[str]:
@@ -69,20 +74,39 @@ def _read_constructor_arguments(kind: type, instance: object) -> dict[Any, objec
     return {}
 
 
-def _list_definitions(first: Any) -> list[Any]:
+def _list_definitions(first: Any, is_wide: bool = False) -> list[Any]:
     """List a function or class, its methods, and the functions and classes of their modules that they name."""
     reached = [first]
     for definition in reached:
-        for value in _read_variables(definition).values():
+        for value in _read_variables(definition, is_wide).values():
             if not (inspect.isfunction(value) or inspect.isclass(value)) or value in reached:
                 continue
             is_method = inspect.isclass(definition) and inspect.isfunction(value)
-            if is_method or value.__module__ == definition.__module__:
+            if is_method or value.__module__ == definition.__module__ or (is_wide and _is_users_helper(value)):
                 reached.append(value)
     return reached
 
 
-def _read_variables(definition: Any) -> dict[str, object]:
+def _is_users_helper(definition: Any) -> bool:
+    """The simulator has a checksum of its own."""
+    if inspect.isclass(definition) and issubclass(definition, gymnasium.Env):
+        return False
+    module = sys.modules.get(definition.__module__)
+    return module is not None and is_users_module(module)
+
+
+def _read_module_members(function: Any, variables: dict[str, object]) -> dict[str, object]:
+    """Return the definitions and constants that a function names in the user's modules, as in `limits.UPPER`."""
+    names = {step.argval for step in _list_instructions(function.__code__) if step.opname in ATTRIBUTE_LOADS}
+    members = {}
+    for module in variables.values():
+        if inspect.ismodule(module) and is_users_module(module):
+            named = {name: vars(module)[name] for name in names & vars(module).keys()}
+            members |= {name: value for name, value in named.items() if name.isupper() or callable(value)}
+    return members
+
+
+def _read_variables(definition: Any, is_wide: bool) -> dict[str, object]:
     """Return the members of a class, or the globals, free variables and defaults of a function, by sorted names."""
     variables: dict[str, object] = {}
     if inspect.isclass(definition):
@@ -96,6 +120,8 @@ def _read_variables(definition: Any) -> dict[str, object]:
             variables |= inspect.getclosurevars(definition).nonlocals
         parameters = inspect.signature(definition).parameters
         variables |= {name: parameter.default for name, parameter in parameters.items()}
+        if is_wide:
+            variables = _read_module_members(definition, variables) | variables
     own = (name for name in variables if not name.startswith("__") or name in ("__init__", "__call__", "__post_init__"))
     return {name: variables[name] for name in sorted(own)}
 
@@ -128,15 +154,17 @@ def _list_changed_names(code: CodeType) -> Iterator[str]:
 
 
 def _is_mutator(step: dis.Instruction) -> bool:
-    return step.opname in ("LOAD_METHOD", "LOAD_ATTR") and step.argval in MUTATORS
+    return step.opname in ATTRIBUTE_LOADS and step.argval in MUTATORS
 
 
 def _locate(step: dis.Instruction) -> object:
     return step.positions and (step.positions.lineno, step.positions.col_offset)
 
 
-def _summarize_value(value: object, state: set[str], depth: int = MAX_DEPTH) -> object:
+def _summarize_value(value: object, state: set[str], is_wide: bool, depth: int = MAX_DEPTH) -> object:
     """Return the numbers in a value as plain data, or None. A text may be a path that differs between machines."""
+    if is_wide and isinstance(value, str) and value.isidentifier():
+        return value
     if isinstance(value, int | float | np.integer | np.floating):
         return float(value)
     if isinstance(value, np.ndarray) and value.dtype.kind in "biuf":
@@ -149,5 +177,7 @@ def _summarize_value(value: object, state: set[str], depth: int = MAX_DEPTH) -> 
         value = dict(enumerate(value))
     if not (depth and isinstance(value, dict)):
         return None
-    members = ((str(key), _summarize_value(each, state, depth - 1)) for key, each in value.items() if key not in state)
+    members = (
+        (str(key), _summarize_value(each, state, is_wide, depth - 1)) for key, each in value.items() if key not in state
+    )
     return sorted(repr(member) for member in members if member[1] is not None)

@@ -63,7 +63,8 @@ def check_same_base(run: Run, objects: UserObjects, plant: Description) -> None:
     except ConfigError:
         return
     change = find_changed_action(controller, plant.decoder, sample)
-    if not change and fingerprints_differ(sample.fingerprint, compute_controller_fingerprint(controller)):
+    fingerprint = compute_controller_fingerprint(controller, is_wide=bool(sample.wide_fingerprint))
+    if not change and fingerprints_differ(sample.wide_fingerprint or sample.fingerprint, fingerprint):
         change = "its code or its settings differ"
     if not change:
         return
