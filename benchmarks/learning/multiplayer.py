@@ -55,6 +55,7 @@ def measure_exploitability(policy: ss.Policy, env: RockPaperScissors, determinis
     counts = np.zeros((2, 3))
     for _ in range(SAMPLED_GAMES):
         obs, _ = env.reset()
+        policy.reset()
         while env.agents:
             moves = policy.act(obs, deterministic=deterministic)
             np.add.at(counts[min(env.round, 1)], list(moves.values()), 1)

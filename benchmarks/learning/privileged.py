@@ -70,6 +70,7 @@ def measure_return(seed: int, critic: str, steps: int) -> float:
     obs, _ = env.reset(seed=0)
     env.speed[:] = 1
     total = 0.0
+    policy.reset()
     for _ in range(LENGTH):
         obs, reward, *_ = env.step(policy.act({"state": obs["state"]}))
         total += reward.mean()

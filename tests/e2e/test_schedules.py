@@ -105,6 +105,7 @@ def test_fast_simulators_are_not_overweighted(tmp_path: Path, monkeypatch: pytes
     def chance_of_the_better_action(name: str) -> float:
         options = {"workers": 8, "total_steps": 6000, "backend": "thread", "algo.gamma": 0.0, "algorithm": "ppo"}
         policy = ss.load(ss.train(Disagreeing, run=tmp_path / name, show="none", **options))
+        policy.reset()
         return float(np.mean([policy.act(np.zeros(1, np.float32), deterministic=False) for _ in range(200)]))
 
     assert chance_of_the_better_action("weighted") > 0.7

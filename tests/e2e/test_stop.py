@@ -66,6 +66,7 @@ def assert_goes_on(directory: Path) -> None:
     """The run has a whole checkpoint with steps in it."""
     policy = ss.load(directory)
     assert policy.steps > 0
+    policy.reset()
     policy.act(np.zeros(4 if policy.run.env == "CartPole-v1" else 2, np.float32))
 
 

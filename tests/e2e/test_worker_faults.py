@@ -356,7 +356,9 @@ def test_not_finite_once(fault: str, tmp_path: Path) -> None:
     with np.load(file) as saved:
         assert not all(np.isfinite(saved[name]).all() for name in ("raw_reward", "obs"))
         assert np.isfinite(saved["weights"]).all()
-    assert np.isfinite(ss.load(run.directory).act(np.zeros(2, np.float32)))
+    policy = ss.load(run.directory)
+    policy.reset()
+    assert np.isfinite(policy.act(np.zeros(2, np.float32)))
     from safetensors.numpy import load_file
 
     (weights,) = run.directory.glob("checkpoints/*/store.safetensors")

@@ -309,7 +309,8 @@ for number, options in enumerate([
 ]):
     run = ss.train(physics.Spring, total_steps=300, workers=1, verdict=False, show="none", run=f"{number}", **options)
     policy = ss.load(run)
-    assert policy.version > 0 and policy.as_module()(torch.zeros(3, 2)).shape == (3, 1)
+    action, _ = policy.as_module()(torch.zeros(3, 2), state=torch.zeros(3, policy.state_size))
+    assert policy.version > 0 and action.shape == (3, 1)
     ss.export(run, "torchscript")
 assert torch.get_default_dtype() is torch.float64 and not torch.is_grad_enabled()
 """

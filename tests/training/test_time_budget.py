@@ -79,7 +79,9 @@ def test_ctrl_c_in_the_first_trial_leaves_its_policy(tmp_path: Path) -> None:
     process.send_signal(signal.SIGINT)
     assert "has the best policy so far" in finish(process).err
     assert process.returncode == 130
-    assert ss.load(run).act([0.5, 0.5]) in (0, 1)
+    policy = ss.load(run)
+    policy.reset()
+    assert policy.act([0.5, 0.5]) in (0, 1)
     assert not json.loads((run / "budget.json").read_text())["finished"]
 
 

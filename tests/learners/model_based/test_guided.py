@@ -102,6 +102,7 @@ def test_the_first_policy_is_the_clone(tmp_path: Path) -> None:
     policy = ss.load(ss.train(Lift, base=creep, algo=algo, total_steps=900, run=tmp_path, **ALONE), "last")
     for error in (-2.0, -0.2, 1.0):
         obs = {"floor": np.float32([700]), "height": np.float32([700 + error])}
+        policy.reset()
         assert policy.act(obs) == pytest.approx(creep(obs), abs=0.03)
 
 
@@ -114,4 +115,7 @@ def test_every_export_of_a_correction_has_the_errors(options: dict[str, Any], tm
     for format in ("onnx", TORCH_FORMAT, "numpy", "c"):  # each is verified against the policy
         assert ss.export(policy.checkpoint, format, base=creep, env=Lift).difference < 1e-4
     obs = Lift().reset(seed=0)[0]
-    assert ss.load(policy.save(tmp_path / "policy.safetensors"), base=creep).act(obs) == policy.act(obs)
+    saved = ss.load(policy.save(tmp_path / "policy.safetensors"), base=creep)
+    saved.reset()
+    policy.reset()
+    assert saved.act(obs) == policy.act(obs)
