@@ -25,6 +25,7 @@ from slipstream.errors import RunFailed
 from slipstream.evaluation.episodes import ENDLESS, EpisodeLoop, Observer, play_episodes
 from slipstream.evaluation.players import PolicyPlayer
 from slipstream.nets import distributions
+from slipstream.policies.action_distribution import sample_actions
 from slipstream.policies.policy import Policy, announce_steps, exists_once, open_environments
 from slipstream.policies.standalone import Standalone, list_input_affines, split_encoded_rows
 from slipstream.policies.subjects import Subject
@@ -179,7 +180,10 @@ def run_original_policy(policy: Policy, subject: Subject, e: Experience, samples
         params, state = policy.forward(seen, state, starts)
         params = params[:, subject.columns]
         action = subject.decoder.decode(distributions.compute_mode(subject.head, params, mask))
-        drawn = {"sample": subject.decoder.decode(policy.sample(subject.head, params, mask))} if samples else {}
+        drawn = {}
+        if samples:
+            raw = sample_actions(subject.head, params, policy.rng, mask, is_value_based(policy.run))
+            drawn["sample"] = subject.decoder.decode(raw)
         if is_value_based(policy.run) and policy.run.dueling:
             params = v[:, None] + params - params.mean(-1, keepdims=True)
         if mask is not None:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from slipstream.envs.core.spaces import Actions, find_bounded_components, get_action_range
+from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.nets.distributions import Head
 from slipstream.rollout import Array
@@ -36,6 +37,15 @@ class ActionDistribution:
     def select_first(self) -> ActionDistribution:
         """Return that of the first observation of a batch."""
         return replace(self, **{name: value[0] for name, value in vars(self).items() if value is not None})
+
+
+def sample_actions(head: Head, params: Array, rng: np.random.Generator, mask: Array | None, by_value: bool) -> Array:
+    """Draw raw actions for a network's outputs `[B, P]`, which are Q-values if it acts `by_value`."""
+    if not by_value:
+        return distributions.sample(head, params, rng, mask)
+    choose = EpsilonGreedy(head, len(params))
+    choose.epsilon[:] = EPSILON
+    return choose(params, rng, mask)
 
 
 def describe_q_values(q_values: Array, mask: Array | None) -> ActionDistribution:

@@ -41,10 +41,14 @@ from slipstream.envs.residual.parameters import Parameters
 from slipstream.envs.space_changes import list_space_changes
 from slipstream.errors import ArgumentError, ConfigError, format_one_line
 from slipstream.experience.normalizer import CLIP
-from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.nets.policy_file import PolicyFile, Usage
-from slipstream.policies.action_distribution import EPSILON, ActionDistribution, describe_parameters, describe_q_values
+from slipstream.policies.action_distribution import (
+    ActionDistribution,
+    describe_parameters,
+    describe_q_values,
+    sample_actions,
+)
 from slipstream.policies.corrected import CorrectedEpisode, find_base, list_needed_context, may_have_state
 from slipstream.policies.finite import require_finite
 from slipstream.policies.input_names import require_same_names
@@ -525,15 +529,7 @@ class Policy:
         self.starts = np.zeros(len(rows), bool)
         if deterministic:
             return distributions.compute_mode(head, params, mask)
-        return self.sample(head, params, mask)
-
-    def sample(self, head: distributions.Head, params: Array, mask: Array | None) -> Array:
-        """Draw raw actions for the network's outputs `[B, P]`."""
-        if is_value_based(self.run):
-            choose = EpsilonGreedy(head, len(params))
-            choose.epsilon[:] = EPSILON
-            return choose(params, self.rng, mask)
-        return distributions.sample(head, params, self.rng, mask)
+        return sample_actions(head, params, self.rng, mask, is_value_based(self.run))
 
     def _get_state(self, rows: int) -> tuple[Array, Array]:
         """Return the hidden state of a batch, and which of its episodes start."""
