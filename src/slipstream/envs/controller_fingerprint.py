@@ -98,7 +98,7 @@ def _is_users_helper(definition: Any) -> bool:
 def _read_module_members(function: Any, variables: dict[str, object]) -> dict[str, object]:
     """Return the definitions and constants that a function names in the user's modules, as in `limits.UPPER`."""
     names = {step.argval for step in _list_instructions(function.__code__) if step.opname in ATTRIBUTE_LOADS}
-    members = {}
+    members: dict[str, object] = {}
     for module in variables.values():
         if inspect.ismodule(module) and is_users_module(module):
             named = {name: vars(module)[name] for name in names & vars(module).keys()}
