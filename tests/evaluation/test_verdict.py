@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import json
-import warnings
 from pathlib import Path
 from typing import Any
 
 import gymnasium as gym
 import numpy as np
 import pytest
+from exported import open_numpy
 from own_envs import Target
 from plants import PI, Alternate, Brittle, Calendar, Idle, Logged, Match, Room, Unseeded, Weather, name_sign
 
@@ -61,8 +61,14 @@ def test_a_policy_samples_where_deterministic_actions_fail(tmp_path: Path, capsy
         assert set(policy.act(np.zeros((50, 2)))) == {0, 1}
         assert len(set(policy.act(np.zeros((50, 2)), deterministic=True))) == 1
     assert ss.evaluate(result).mean == pytest.approx(4.5, abs=0.6)
-    ss.export(result, "numpy", out=tmp_path / "policy.npz")
-    assert "samples its actions" in capsys.readouterr().err
+    assert set(policy.as_module()(np.zeros((50, 2))).tolist()) == {0, 1}
+    assert len(set(policy.as_module(deterministic=True)(np.zeros((50, 2))).tolist())) == 1
+    for flags, count in ([], 2), (["--deterministic"], 1):
+        out = tmp_path / f"{count}.npz"
+        assert cli.run(["export", str(result.directory), "--out", str(out), *flags]) == 0
+        assert "samples its actions" in capsys.readouterr().out
+        act = open_numpy(out)()
+        assert len({act(np.zeros(2), None) for _ in range(50)}) == count
 
 
 @pytest.mark.trains
@@ -88,18 +94,6 @@ def test_an_exclusive_environment_gets_no_further_step(tmp_path: Path) -> None:
     )
     assert "training episodes" in str(result.verdict)
     assert [file.stat().st_size for file in tmp_path.glob("steps-*")] == sizes[-1:]
-
-
-@pytest.mark.trains
-def test_a_loop_without_reset_is_warned(tmp_path: Path) -> None:
-    policy = ss.load(train(Match, tmp_path, total_steps=500, net={"core": "lstm"}, verdict=False))
-    with warnings.catch_warnings(action="error"):
-        for step in range(100):
-            if step % 10 == 0:
-                policy.reset(0)
-            policy.act(np.zeros(2))
-    with pytest.warns(UserWarning, match=r"policy\.reset\(\)"):
-        list(map(policy.act, np.zeros((300, 2))))
 
 
 @pytest.mark.parametrize(

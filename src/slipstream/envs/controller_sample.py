@@ -14,8 +14,7 @@ from slipstream.config.user_objects import ControllerSample
 from slipstream.envs.columns import flatten_value
 from slipstream.envs.controller_fingerprint import compute_controller_fingerprint
 from slipstream.envs.controller_replay import ACTION_TOLERANCE, ControllerReplay, measure_distance
-from slipstream.envs.controllers import Situation, name_controller
-from slipstream.envs.core.fingerprint import fingerprints_differ
+from slipstream.envs.controllers import Situation
 from slipstream.envs.core.spaces import Actions
 from slipstream.errors import ConfigError, abbreviate_value, explain_read_errors
 from slipstream.rollout import Array
@@ -37,12 +36,12 @@ def take_sample(
 
     The sample has no steps if they are too large, or if the actions depend on more than the situations.
     """
-    fingerprint = compute_controller_fingerprint(controller)
+    fingerprints = compute_controller_fingerprint(controller), compute_controller_fingerprint(controller, is_wide=True)
     actions = np.array([flatten_value(decoder.space, action) for _, action in steps], np.float64)
     count = int(np.clip(REPLAY_SECONDS / max(action_seconds, 1e-9), MIN_SITUATIONS, MAX_SITUATIONS))
     first = min(count, first_episode, len(steps), FIRST_SITUATIONS)
     if not first:
-        return ControllerSample("", fingerprint)
+        return ControllerSample("", *fingerprints)
     for size in dict.fromkeys((count, first, 1)):
         with suppress(ConfigError, arguments.Unstorable, RecursionError):  # it may refuse situations out of order
             chosen = _choose_steps(actions, min(first, size), size)
@@ -50,8 +49,8 @@ def take_sample(
                 controller, decoder, [steps[index][0] for index in chosen], actions[: min(first, size)]
             )
             if len(packed) <= MAX_BYTES:
-                return ControllerSample(base64.b64encode(packed).decode(), fingerprint)
-    return ControllerSample("", fingerprint)
+                return ControllerSample(base64.b64encode(packed).decode(), *fingerprints)
+    return ControllerSample("", *fingerprints)
 
 
 def _choose_steps(actions: Array, first: int, count: int) -> list[int]:
@@ -74,6 +73,14 @@ def _pack_steps(controller: Any, decoder: Actions, situations: list[Situation], 
     return arguments.pack_value([rows, actions])
 
 
+def read_sample(sample: ControllerSample) -> tuple[list[Situation], Array]:
+    """Return the situations and the actions of a sample that has steps; raises ConfigError if it is damaged."""
+    with explain_read_errors("base: the stored sample of its actions is damaged"):
+        rows, stored = arguments.unpack_value(base64.b64decode(sample.steps))
+        situations = [Situation(*row) for row in rows[:MAX_SITUATIONS]]
+        return situations, np.reshape(stored, (len(situations), -1)).astype(np.float64)
+
+
 def find_changed_action(controller: Any, decoder: Actions, sample: ControllerSample) -> str:
     """Say how the controller answers the sample differently; the text is empty if it does not.
 
@@ -82,10 +89,7 @@ def find_changed_action(controller: Any, decoder: Actions, sample: ControllerSam
     """
     if not sample.steps:
         return ""
-    with explain_read_errors("base: the stored sample of its actions is damaged"):
-        rows, stored = arguments.unpack_value(base64.b64decode(sample.steps))
-        situations = [Situation(*row) for row in rows[:MAX_SITUATIONS]]
-        stored = np.reshape(stored, (len(situations), -1)).astype(np.float64)
+    situations, stored = read_sample(sample)
     try:
         actions = ControllerReplay(controller, decoder, situations).replay()
     except ConfigError as error:
@@ -95,10 +99,3 @@ def find_changed_action(controller: Any, decoder: Actions, sample: ControllerSam
     worst = int(np.abs(actions - stored).max(1).argmax()) if actions.shape == stored.shape else 0
     now, before = (", ".join(f"{number:.4g}" for number in each[worst, :4]) for each in (actions, stored))
     return f"it gives {now} instead of {before} for the observation {abbreviate_value(situations[worst].obs)}"
-
-
-def has_other_code(controller: Any, name: str, sample: ControllerSample) -> bool:
-    """Tell whether its code or settings differ from those of `name`. Under another name, the same actions suffice."""
-    if sample.steps and name_controller(controller) != name:
-        return False
-    return fingerprints_differ(sample.fingerprint, compute_controller_fingerprint(controller))

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import os
 import re
-import sys
 from collections.abc import Callable
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -23,6 +22,7 @@ from slipstream.system.outputs import check_output
 from slipstream.verdict.rows import join_sentences
 from slipstream.verdict.text.comparisons import describe_infeasibility
 from slipstream.version import __version__
+from slipstream.warning import warn
 
 if TYPE_CHECKING:
     from slipstream.policies.policy import Policy
@@ -43,12 +43,10 @@ OBSERVATIONS = 1000  # used to verify the file
 TOLERANCE = 1e-4
 LOWEST_OPSET = 13
 NEEDS_CONTROLLER = "the file has none of your code; give the controller to ss.load as base="
-NEEDS_MASK = "Give it the environment's action mask in each step; without that it takes forbidden actions."
-NEEDS_MASK_IN_ACT = "Give `act` the environment's action_mask in each step; without that it takes forbidden actions."
-SAMPLES = (
-    "This policy samples its actions: draw them from the distribution whose parameters the file outputs. Its own "
-    "action is only the most likely one."
-)
+NEEDS_MASK = "Give it the environment's action mask in each step."
+NEEDS_MASK_IN_ACT = "Give `act` the environment's action_mask in each step."
+SAMPLES = "This policy samples its actions, and so does the file."
+NOT_AS_TESTED = "This policy samples its actions, but the file gives the most likely one, as was asked."
 NEEDS_CORRECTION = "these are the values that the correction needs; the verdict is of both together"
 
 
@@ -107,11 +105,12 @@ def export(
     opset: int | None = None,
     base: Any = None,
     network: object = None,
+    deterministic: bool | None = None,
 ) -> Export:
     """Export a run's latest policy to a file that runs without Slipstream, and verify it against the original.
 
     The file includes normalization. For a batch of raw observations it returns the distribution parameters, the value
-    and the deterministic action in the environment's units. A multi-agent policy gives one file for each network.
+    and the action in the environment's units. A multi-agent policy gives one file for each network.
 
     Args:
         run: a run directory, a checkpoint in it, a policy file, or the result of `train`.
@@ -126,6 +125,7 @@ def export(
         env_kwargs: arguments that override the run's, for the environment that the file is verified with.
         opset: the ONNX opset, from 13 on, for an older runtime; default: that of torch's exporter.
         base: the controller of a run with `base`, if it cannot be imported. The file holds only its correction.
+        deterministic: whether the file gives the deterministic action, or a sample. Default: as the policy acts.
 
     Raises:
         ConfigError: no policy there, a format that cannot take its network, or an extra that is missing.
@@ -151,6 +151,8 @@ def export(
         has_asked = policy.parameters and not policy.run.residual.races_gains
         format = "json" if policy.is_controller_alone and has_asked and opset is None else "onnx"
     if format in ("policy", *OF_VALUES):
+        if deterministic not in (None, policy.deterministic):
+            raise ConfigError(f"deterministic: the format {format} cannot hold that choice; give it to `act` instead")
         suffix = SUFFIX if format == "policy" else f".{format}"
         file = Path(out) if out is not None else get_artifact_path(Path(run), policy, "exports", suffix)
         return _export_unverified(run, format, policy, file)
@@ -161,6 +163,9 @@ def export(
     policy = policy.choose_network()
     if reason := explain_lack_of_module(policy):
         raise ConfigError(f"{Path(run)}: {reason}")
+    samples = not (policy.deterministic if deterministic is None else deterministic)
+    if samples and policy.kind.remembers_action():
+        raise ConfigError("deterministic: a correction that remembers its last action has only a deterministic export")
     file = Path(out) if out is not None else get_artifact_path(Path(run), policy, "exports", kind.suffix)
     if file.is_dir():
         raise ConfigError(f"out: {file} is a directory")
@@ -169,26 +174,20 @@ def export(
     except (FileExistsError, NotADirectoryError) as e:
         raise ConfigError(f"out: cannot make {file.parent}: {e.strerror}") from None
     _warn_of_verdict(policy)
-    if not policy.deterministic:
-        print(
-            "warning: this policy samples its actions by default, but the exported action is the deterministic one; "
-            "sample from the exported distribution parameters, or export the format policy",
-            file=sys.stderr,
-        )
-    return _write_verified_files(run, format, policy, file, tolerance, opset)
+    return _write_verified_files(run, format, policy, file, tolerance, opset, samples)
 
 
 def _warn_of_verdict(policy: Policy) -> None:
     verdict = None if policy.file else find_verdict_of_weights(policy.snapshot())
     if verdict is not None and verdict.outcome == "lost" and not policy.usage.follows_base:
-        print(f"warning: this policy has lost its test: {verdict.outcome_reason}", file=sys.stderr)
+        warn("learning", f"this policy has lost its test: {verdict.outcome_reason}")
     if policy.run.constraints and (verdict is None or not verdict.feasible or policy.usage.follows_base):
         text = join_sentences(
-            "warning: no verdict shows that this policy meets its constraints.",
+            "no verdict shows that this policy meets its constraints.",
             describe_infeasibility(verdict) if verdict else "",
             "The controller is delivered unchanged." if policy.usage.follows_base else "",
         )
-        print(text, file=sys.stderr)
+        warn("option", text)
 
 
 def _export_unverified(run: Any, format: str, policy: Policy, file: Path) -> Export:
@@ -233,7 +232,7 @@ def _name_files(file: Path, networks: list[str]) -> list[Path]:
 
 @use_one_thread()
 def _write_verified_files(
-    run: Any, format: str, policy: Policy, file: Path, tolerance: float, opset: int | None
+    run: Any, format: str, policy: Policy, file: Path, tolerance: float, opset: int | None, samples: bool
 ) -> Export:
     """Write each network's file to a temporary name, verify all, and only then rename them."""
     from slipstream.exporting import formats, verify
@@ -251,8 +250,8 @@ def _write_verified_files(
     try:
         for own, subject in zip(files, subjects, strict=True):
             seen = verify.select_agent_columns(played, subject, policy.description.agents)
-            seen = seen if subject.head.choices and policy.run.action_masks else replace(seen, mask=None)
-            standalone = Standalone(policy, seen.mask is not None, subject, kind.value)
+            seen = verify.complete_masks(seen, subject, policy)
+            standalone = Standalone(policy, seen.mask is not None, subject, kind.value, samples)
             temporary = own.with_name(f".{os.getpid()}.{own.name}")
             made[own] = temporary, standalone, list(subject.agents.values())
             about = (
@@ -263,7 +262,7 @@ def _write_verified_files(
             )
             formats.write(kind, format, standalone, temporary, about)
             theirs = verify.run_exported_policy(standalone, kind.read(temporary, standalone), seen)
-            ours = verify.run_original_policy(policy, subject, seen)
+            ours = verify.run_original_policy(policy, subject, seen, samples)
             if policy.run.network and subject.head.choices and not standalone.by_value:
                 ours, theirs = (verify.centre_logits(subject.head, each) for each in (ours, theirs))
             for name, gap in verify.measure_differences(subject.head, ours, theirs).items():
@@ -301,9 +300,15 @@ def _write_verified_files(
 
 
 def _explain_deployment(policy: Policy, standalone: Standalone) -> str:
-    needs_mask = policy.needs_mask and standalone.masks
     of_kind = policy.kind.explain_deployment(policy.description)
-    return " ".join(filter(None, [of_kind, NEEDS_MASK * needs_mask, SAMPLES * (not policy.deterministic)]))
+    sentences = [of_kind] if of_kind else []
+    if standalone.needs_mask:
+        sentences.append(NEEDS_MASK)
+    if standalone.samples:
+        sentences.append(SAMPLES)
+    elif not policy.deterministic:
+        sentences.append(NOT_AS_TESTED)
+    return " ".join(sentences)
 
 
 def describe(policy: Policy, standalone: Standalone) -> Json:
@@ -322,6 +327,7 @@ def describe(policy: Policy, standalone: Standalone) -> Json:
         "inputs": [asdict(i) for i in standalone.inputs],
         "outputs": standalone.outputs,
         "has_value": standalone.has_value,
+        "samples": standalone.samples,
         **({"deployment": text} if (text := _explain_deployment(policy, standalone)) else {}),
         "observation_space": str(standalone.space),
         "action_space": str(standalone.action_space),

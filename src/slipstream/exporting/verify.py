@@ -18,12 +18,14 @@ from slipstream.assembly.environment import make_environment
 from slipstream.config.options import Residual
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs import external
+from slipstream.envs.core import infos
 from slipstream.envs.core.spaces import decode_observations, nest_values
 from slipstream.envs.families.multi_agent.rows import Agents
 from slipstream.errors import RunFailed
 from slipstream.evaluation.episodes import ENDLESS, EpisodeLoop, Observer, play_episodes
 from slipstream.evaluation.players import PolicyPlayer
 from slipstream.nets import distributions
+from slipstream.policies.action_distribution import sample_actions
 from slipstream.policies.policy import Policy, announce_steps, exists_once, open_environments
 from slipstream.policies.standalone import Standalone, list_input_affines, split_encoded_rows
 from slipstream.policies.subjects import Subject
@@ -31,6 +33,8 @@ from slipstream.rollout import Array, Environment
 
 LEAST_LOGIT = -60.0  # below it, float32 has no probability
 COPIES = 4
+MAX_SCORE = 6.5  # equal distributions exceed it with a probability below 2 exp(-6.5² / 2), which is 1e-9
+ROUNDING = 1e-3  # relative; a smaller difference of two samples says nothing of their distributions
 MAX_EPISODE_STEPS = 60  # episodes are truncated here, so that the data contains resets
 
 
@@ -122,6 +126,16 @@ def select_agent_columns(e: Experience, subject: Subject, agents: int) -> Experi
     return Experience(obs, None if e.mask is None else e.mask[:, mine], e.starts[:, mine], present)
 
 
+def complete_masks(e: Experience, subject: Subject, policy: Policy) -> Experience:
+    """Give it masks if the file is to take them, as that of a policy that needs them is in any environment."""
+    head = subject.head
+    if not (head.choices and policy.run.action_masks) or (e.mask is None and not policy.needs_mask):
+        return replace(e, mask=None)
+    mask = np.ones((*e.starts.shape, head.outputs), bool) if e.mask is None else e.mask[..., : head.outputs].copy()
+    mask[infos.find_rows_without_actions(mask, head)] = True  # of finished episodes
+    return replace(e, mask=mask)
+
+
 Outputs = dict[str, Array]  # by name, each [T, B, ...]
 
 
@@ -148,8 +162,8 @@ class _LastActions:
         return np.hstack([self.executed, np.ones((len(correction), 1))], dtype=np.float32)
 
 
-def run_original_policy(policy: Policy, subject: Subject, e: Experience) -> Outputs:
-    """Parameters, values, actions and states, by the code that acts in training and evaluation."""
+def run_original_policy(policy: Policy, subject: Subject, e: Experience, samples: bool) -> Outputs:
+    """Parameters, values, actions, states and any `sample`, by the code that acts in training and evaluation."""
     state = np.zeros((e.starts.shape[1], policy.state_size), np.float32)
     made, columns = [], np.resize(list(subject.agents) or [0], e.starts.shape[1])
     last = _LastActions(policy.description.outer.action_space) if policy.kind.remembers_action() else None
@@ -161,11 +175,15 @@ def run_original_policy(policy: Policy, subject: Subject, e: Experience) -> Outp
         if policy.normalizer.obs:
             seen = np.zeros(rows.shape, np.float32)
             policy.normalizer.observations(rows, seen, columns)
-        mask = None if e.mask is None else e.mask[t, :, : subject.head.outputs]
+        mask = None if e.mask is None else e.mask[t]
         v, _ = policy.value(seen, state, starts)
         params, state = policy.forward(seen, state, starts)
         params = params[:, subject.columns]
         action = subject.decoder.decode(distributions.compute_mode(subject.head, params, mask))
+        drawn = {}
+        if samples:
+            raw = sample_actions(subject.head, params, policy.rng, mask, is_value_based(policy.run))
+            drawn["sample"] = subject.decoder.decode(raw)
         if is_value_based(policy.run) and policy.run.dueling:
             params = v[:, None] + params - params.mean(-1, keepdims=True)
         if mask is not None:
@@ -175,7 +193,7 @@ def run_original_policy(policy: Policy, subject: Subject, e: Experience) -> Outp
             value = np.zeros_like(value)
         if last is not None:
             after = np.hstack([after, last.execute(action)])
-        made.append({"parameters": params, "value": value, "action": action, "state_after": after})
+        made.append({"parameters": params, "value": value, "action": action, "state_after": after} | drawn)
     return _stack_steps(made)
 
 
@@ -192,7 +210,7 @@ def run_exported_policy(
     for t in range(T):
         arrays = [np.ascontiguousarray(p[t]) for p in parts]
         if e.mask is not None:
-            arrays.append(np.ascontiguousarray(e.mask[t, :, : standalone.head.outputs]))
+            arrays.append(np.ascontiguousarray(e.mask[t]))
         if memory:
             arrays += [state, e.starts[t]]
         made.append(dict(zip(standalone.outputs, run(arrays), strict=True)))
@@ -231,13 +249,15 @@ def measure_differences(head: distributions.Head, one: Outputs, other: Outputs) 
     """The largest difference of each output, relative where numbers are larger than 1.
 
     Two different discrete actions count by the policy's preference between them, which is 0 for a tie. A different
-    shape or dtype counts as infinite.
+    shape or dtype counts as infinite, and so do samples of another distribution.
     """
     largest = {}
     for output, b in other.items():
         name, a = output.removesuffix("_after"), one[output]
         if a.shape != b.shape or (name == "action" and a.dtype != b.dtype):
             largest[name] = float("inf")
+        elif name == "action" and "sample" in one:
+            largest[name] = 0.0 if _are_samples_alike(a, one["sample"], b) else float("inf")
         elif name == "action" and head.choices:
             largest[name] = _measure_choice_margin(head, one["parameters"], a != b)
         elif name == "action" and a.dtype.kind != "f":  # rounding differs only on the boundary between two integers
@@ -247,6 +267,19 @@ def measure_differences(head: distributions.Head, one: Outputs, other: Outputs) 
             gap = np.abs(a - b) / np.maximum(1, np.abs(a))
             largest[name] = float("inf") if np.isnan(gap).any() else float(gap.max())
     return largest
+
+
+def _are_samples_alike(mode: Array, ours: Array, theirs: Array) -> bool:
+    """Compare two samples `[T, B, ...]` by their offsets and their distances from the deterministic actions.
+
+    With equal distributions, each difference is symmetric about 0, so Hoeffding's bound holds for their score.
+    """
+    one, other = (each.astype(np.float64) - mode for each in (ours, theirs))
+    for gaps in (one - other, np.abs(one) - np.abs(other)):
+        large = np.where(np.abs(gaps) <= ROUNDING * np.maximum(1, np.abs(mode)), 0, gaps)
+        if not (np.abs(large.sum((0, 1))) <= MAX_SCORE * np.sqrt(np.square(large).sum((0, 1)))).all():
+            return False
+    return True
 
 
 def _measure_choice_margin(head: distributions.Head, params: Array, differ: Array) -> float:

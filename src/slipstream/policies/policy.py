@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import copy
-import inspect
 import os
 import re
 import sys
-import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -16,7 +14,6 @@ from pathlib import Path
 from typing import Any, cast
 
 import numpy as np
-from gymnasium import spaces
 
 from slipstream.assembly.architecture import is_value_based
 from slipstream.assembly.builder import make_policy_kind
@@ -44,18 +41,18 @@ from slipstream.envs.residual.parameters import Parameters
 from slipstream.envs.space_changes import list_space_changes
 from slipstream.errors import ArgumentError, ConfigError, format_one_line
 from slipstream.experience.normalizer import CLIP
-from slipstream.exploration.action_noise import EpsilonGreedy
 from slipstream.nets import distributions
 from slipstream.nets.policy_file import PolicyFile, Usage
 from slipstream.policies.action_distribution import (
-    LACKS_MASK,
-    NEEDS_MASK,
     ActionDistribution,
     describe_parameters,
     describe_q_values,
+    sample_actions,
 )
-from slipstream.policies.corrected import CorrectedEpisode, find_base
+from slipstream.policies.corrected import CorrectedEpisode, find_base, list_needed_context, may_have_state
 from slipstream.policies.finite import require_finite
+from slipstream.policies.input_names import require_same_names
+from slipstream.policies.masks import check_mask, check_team_masks, require_mask_entry
 from slipstream.policies.resizing import ResizedPolicies
 from slipstream.policies.zero_correction import ADVICE, BEST_NETWORK, NO_CORRECTION, make_zero_correction
 from slipstream.rollout import Array, Environment
@@ -63,14 +60,13 @@ from slipstream.store import checkpoint
 from slipstream.store.delivery import TUNED_VALUES, read_delivery, read_verdict
 from slipstream.verdict.decision import Delivery
 from slipstream.verdict.tuning import restore_containers
-
-ASSUMED_EPISODE_STEPS = 1_000  # where those of training are not known
+from slipstream.warning import warn
 
 
 class Policy:
     """A trained policy with its normalization frozen.
 
-    `act` takes one observation or a batch; recurrent state is kept between calls until `reset`.
+    `act` takes one observation or a batch; a policy with state needs `reset` at the start of each episode.
     """
 
     def __init__(self, run: Run, objects: UserObjects, loaded: checkpoint.Loaded | checkpoint.SavedPolicy) -> None:
@@ -101,13 +97,11 @@ class Policy:
         self.starts: Array = np.ones(0, bool)
         self.usage = _read_usage(run, loaded)
         self.corrected_episode: CorrectedEpisode | None = None
-        self._warned_of_reset = False
-        self._may_warn_of_mask = True
         self._resized: ResizedPolicies[Policy] | None = None
         if run.net.has_tables:
             self._resized = ResizedPolicies(self, run.net, self._rebuild)
         self.reset()
-        self._steps_until_warning //= 10  # until the user's first `reset`
+        self._was_reset = False  # by the caller of `act`
 
     @property
     def deterministic(self) -> bool:
@@ -146,6 +140,8 @@ class Policy:
         for name in ("file", "usage", "training_returns", "_recent_returns"):
             setattr(made, name, vars(self)[name])
         made.rng, made.state, made.starts = copy.deepcopy((self.rng, self.state, self.starts), memo)
+        is_whole = self.corrected_episode is None and not self.description.has_levels  # their states are not copied
+        made._was_reset = self._was_reset and is_whole
         return made
 
     @property
@@ -224,7 +220,10 @@ class Policy:
         if not self.run.network:
             return self.inner_module
         if self.normalizer.obs:
-            warnings.warn("this network needs standardized observations; see observation_statistics", stacklevel=2)
+            warn(
+                "option",
+                "this network needs normalized observations; see observation_statistics",
+            )
         return self.inner_module.network
 
     @property
@@ -259,16 +258,17 @@ class Policy:
             made = Policy(*make_zero_correction(self.run, self.objects, self.description, self.snapshot()))
             made.usage = replace(self.usage, follows_tuned=False, samples=False)
             made.file = self.file
-        warnings.warn(f"{BEST_NETWORK if self.usage.network_beats_base else NO_CORRECTION}; {ADVICE}", stacklevel=3)
+        warn("option", f"{BEST_NETWORK if self.usage.network_beats_base else NO_CORRECTION}; {ADVICE}")
         return made
 
-    def as_module(self, output: str = "action") -> Any:
+    def as_module(self, output: str = "action", deterministic: bool | None = None) -> Any:
         """Return a frozen torch module from a batch of the environment's observations to one differentiable output.
 
         It is called as `module(obs, mask=None, state=None)`. With `base` it is the correction, as an export is.
 
         Args:
             output: `action`, `probabilities`, `q_values` or `value`, as in `distribution`, or the raw `parameters`.
+            deterministic: as in `act`; sampled actions come from torch's generator.
 
         Raises:
             ConfigError: the policy has no such output, is multi-agent, or has only the export format `policy`.
@@ -281,7 +281,7 @@ class Policy:
             raise ArgumentError(f"as_module: {reason}")
         if self.description.team is not None:
             raise ArgumentError("as_module: this policy is multi-agent; `export` writes a file for each network")
-        return PolicyModule(policy, output)
+        return PolicyModule(policy, output, policy.deterministic if deterministic is None else deterministic)
 
     @property
     def value_unit(self) -> float:
@@ -305,6 +305,7 @@ class Policy:
                 "distribution: asking the controller of base would change its state; `as_module` takes its "
                 "action as an input"
             )
+        self._require_reset("distribution")
         sized, rows, mask, many = self._read_inputs("distribution", obs, action_mask, batched)
         state, starts = self._get_state(len(rows))
         seen = sized._normalize_observations(rows)
@@ -347,7 +348,7 @@ class Policy:
         """Reset the hidden state of one environment of a batch, or of all, at the start of an episode."""
         if self.description.has_levels or self.description.turns:
             self.env.forget()
-        self._steps_until_warning = 10 * (2 * self.usage.longest_episode or ASSUMED_EPISODE_STEPS)
+        self._was_reset = True
         self.corrected_episode = None
         if row is None:
             self.state = None
@@ -381,9 +382,11 @@ class Policy:
             An action the environment takes, or `B` of them; multi-agent: a dictionary.
 
         Raises:
-            ConfigError: the observation is not finite, or it or the mask does not fit the environment's spaces. The
-                policy's state is then unchanged. It is a ValueError too.
+            ConfigError: the observation is not finite, it or the mask does not fit the environment's spaces, the mask
+                allows no action, or the policy lacks something that it had in training: its mask, a first `reset`, or
+                its controller's `info` or `env`. The policy's state is then unchanged. It is a ValueError too.
         """
+        self._require_reset("act")
         if self.needs_base:
             return self._act_with_base(Situation(obs, None, info, env), deterministic, action_mask, batched)
         return self._act_alone(obs, deterministic, action_mask, batched)
@@ -395,6 +398,10 @@ class Policy:
         if plant is None or not self.run.privileged:
             return self.description.outer.encoder
         return separate_entries(plant.encoder, self.run.privileged, has_critic=False)
+
+    @cached_property
+    def _needed_context(self) -> set[str]:
+        return list_needed_context(self.run, self.objects)
 
     def _act_with_base(
         self, situation: Situation, deterministic: bool | None, action_mask: object, batched: bool | None
@@ -410,17 +417,14 @@ class Policy:
                 action_mask = situation.obs[infos.MASK]
             if action_mask is not None:
                 situation = situation._replace(mask=infos.to_full_mask(action_mask, plant.head, plant.action_space))
-        self.note_mask(action_mask is not None, "act: give action_mask=", stacklevel=4)
-        is_first = self.corrected_episode is None
+            check_mask(situation.mask, plant.head, self.needs_mask)
         episode = self.corrected_episode or self.begin_corrected_episode()
+        episode.require_context(situation, self._needed_context)
         if episode.is_alone:
-            self._warn_of_missing_reset()
             action = episode.controller.ask(situation)
         else:
             seen, mask = episode.observe(situation)
             action = episode.correct(situation, self._act_alone(seen, deterministic, self._keep_mask(mask), False))
-        if is_first:
-            episode.warn_of_missing_context(situation)
         self.corrected_episode = episode
         return action
 
@@ -429,8 +433,11 @@ class Policy:
     ) -> tuple[Policy, Array, Array | None, bool]:
         """Return the policy for the observation's tables, and the results of its `_encode_inputs`."""
         with _explain_inputs(call, obs, self.description.observation_space):
-            if self._is_game:
-                self._check_game_masks(obs, action_mask)
+            is_team = isinstance(self.env, Agents)
+            if is_team and not self.description.has_levels:
+                check_team_masks(self.env, obs, action_mask, self.needs_mask)
+            if self.description.two_players:
+                require_mask_entry("the observation", obs, self.env.encoder.space)
             require_finite(obs)
             if self.description.two_players and infos.strip_mask(obs) is not obs:
                 action_mask = cast(Json, obs)[infos.MASK] if action_mask is None else action_mask
@@ -439,42 +446,20 @@ class Policy:
                 obs = convert_zoo_observation(obs)
             sized = self._find_size(obs, batched)
             rows, mask, many = sized._encode_inputs(obs, action_mask, batched)
-        has_mask = mask is not None
-        if isinstance(self.env, Agents) and not self.description.has_levels:  # it makes masks of its own
-            has_argument = any(each is not None for each in cast(Json, action_mask or {}).values())
-            has_mask = has_argument or any(isinstance(o, dict) and infos.MASK in o for o in cast(Json, obs).values())
-        self.note_mask(has_mask, f"{call}: give action_mask=", stacklevel=4 + (call == "act"))
+            if not is_team:
+                check_mask(mask, sized.env.head, self.needs_mask)
+        if self.state_size and self.state is not None and len(self.state) != len(rows):
+            raise ArgumentError(
+                f"{call}: this policy holds the hidden states of {len(self.state)} episodes, and obs is of "
+                f"{len(rows)}; keep each episode in its row, or call policy.reset() to begin new ones"
+            )
         return sized, rows, mask, many
-
-    @property
-    def _is_game(self) -> bool:
-        """Whether it plays with other agents, in turns or at the same time."""
-        return self.description.two_players or (self.description.team is not None and not self.description.has_levels)
-
-    def _check_game_masks(self, obs: object, action_mask: object) -> None:
-        """Name a missing or misplaced mask, which would otherwise show as an observation that does not fit."""
-        team = self.description.team
-        if team is not None and not isinstance(action_mask, dict | None):
-            raise ConfigError(f"action_mask must be a dictionary of masks by agent, of {self.env.names[:8]}")
-        if team is None:
-            _require_mask_entry("the observation", obs, self.env.encoder.space)
-        elif isinstance(obs, dict):
-            for agent, encoder in zip(team.ids, self.env.encoders, strict=True):
-                _require_mask_entry(f"the observation of {agent!r}", obs.get(agent), encoder.space)
-
-    def note_mask(self, has_mask: bool, remedy: str, stacklevel: int = 2) -> None:
-        """Warn if its first action lacks the mask that it needs. An environment may leave out later ones."""
-        if self._may_warn_of_mask and self.needs_mask and not has_mask:
-            why = NEEDS_MASK if self._is_game else LACKS_MASK  # a game cannot be trained without its masks
-            warnings.warn(f"{remedy}; {why}", stacklevel=stacklevel)
-        self._may_warn_of_mask = False
 
     def _keep_mask(self, mask: Array | None) -> Array | None:
         return mask if self.run.action_masks else None
 
     def _act_alone(self, obs: object, deterministic: bool | None, action_mask: object, batched: bool | None) -> Any:
         sized, rows, mask, many = self._read_inputs("act", obs, action_mask, batched)
-        self._warn_of_missing_reset()
         raw = self._choose_with(sized, rows, self.deterministic if deterministic is None else deterministic, mask)
         if isinstance(self.env, Agents):
             self.starts = ~(self.env.present[0] | self.env.waits[0])  # absent agents reset their hidden state
@@ -490,26 +475,25 @@ class Policy:
             batched = _is_batched(obs, self.env.encoder.space)
         return self._resized.find_by_rows(self._resized.resizer.count_rows(obs, batched))
 
-    def _warn_of_missing_reset(self) -> None:
-        self._steps_until_warning -= 1
-        if self._steps_until_warning >= 0 or self._warned_of_reset:
-            return
-        self._warned_of_reset = True
-        if kept := self._name_state():
-            warnings.warn(
-                f"this policy {kept} for longer than an episode is expected to last; call policy.reset() at the start "
-                "of each episode",
-                stacklevel=4,
+    def _require_reset(self, call: str) -> None:
+        """A loop that never resets would carry the state of one episode into the next."""
+        if not self._was_reset and self._state_name:
+            raise ArgumentError(
+                f"{call}: this policy {self._state_name}; call policy.reset() at the start of each episode, also of "
+                "the first"
             )
 
-    def _name_state(self) -> str:
+    @cached_property
+    def _state_name(self) -> str:
+        """What it keeps from step to step; the text is empty if it keeps nothing."""
         if self.state_size:
-            core = "" if self.run.network else f" (net.core {self.run.net.core})"
-            return f"is recurrent{core}, and has kept its hidden state"
+            return "has a hidden state"
         if self.description.has_levels:
-            return "is hierarchical, and has kept its subgoal and its clock"
-        if self.needs_base and not inspect.isroutine(find_base(self.run, self.objects)):
-            return "has kept one instance of its controller, with any state of that,"
+            return "is hierarchical, and keeps its subgoal and its clock"
+        if self.needs_base and may_have_state(find_base(self.run, self.objects)):
+            return "keeps one instance of its controller, with any state of that"
+        if self.kind.remembers_action() and not self.is_controller_alone:
+            return "remembers its last action"
         return ""
 
     def _encode_inputs(self, obs: Any, action_mask: Any, batched: bool | None) -> tuple[Array, Array | None, bool]:
@@ -528,12 +512,11 @@ class Policy:
         if action_mask is None:
             return rows, None, many
         mask = infos.to_full_mask(action_mask, env.head, env.decoder.space, lead).reshape(len(rows), -1)
-        if not many and not infos.allows_an_action(mask[0], env.head):  # a batch may hold finished episodes
-            warnings.warn("the action mask allows no action, so the policy's choice is arbitrary", stacklevel=5)
         return rows, mask, many
 
     def choose(self, rows: Array, deterministic: bool, mask: Array | None) -> Array:
         """Raw actions for encoded observations `[B, *shape]`; keeps recurrent state."""
+        self._was_reset = False  # the state is now of an episode that no caller of `act` has begun
         mask = self._keep_mask(mask)
         if self._resized is None:
             return self._choose_with(self, rows, deterministic, mask)
@@ -545,11 +528,7 @@ class Policy:
         self.starts = np.zeros(len(rows), bool)
         if deterministic:
             return distributions.compute_mode(head, params, mask)
-        if is_value_based(self.run):
-            choose = EpsilonGreedy(head, len(rows))
-            choose.epsilon[:] = 0.05
-            return choose(params, self.rng, mask)
-        return distributions.sample(head, params, self.rng, mask)
+        return sample_actions(head, params, self.rng, mask, is_value_based(self.run))
 
     def _get_state(self, rows: int) -> tuple[Array, Array]:
         """Return the hidden state of a batch, and which of its episodes start."""
@@ -580,12 +559,6 @@ def _explain_inputs(call: str, obs: object, space: Space) -> Iterator[None]:
         elif not isinstance(e, ConfigError):
             why = f"obs is not in {format_one_line(space)} ({type(e).__name__}: {e})"
         raise ArgumentError(f"{call}: {why}") from None
-
-
-def _require_mask_entry(name: str, obs: object, space: Space) -> None:
-    """`space` is that of PettingZoo's dictionary without the mask."""
-    if isinstance(obs, dict) and obs.keys() == {"observation"} and not isinstance(space, spaces.Dict):
-        raise ConfigError(f"{name} lacks {infos.MASK!r}; add it, or pass its entry 'observation' and give action_mask=")
 
 
 def _is_batched(obs: Any, space: Space) -> bool:
@@ -664,15 +637,18 @@ def open_environments(
 
 
 def check_spaces(policy: Policy, env: Environment) -> None:
-    """Warn of spaces whose meaning has changed since training.
+    """Check an environment's spaces, and warn of those whose bounds or kinds have changed since training.
 
     Raises:
         ConfigError: the policy cannot act in the environment, which is then closed.
     """
     try:
         described = description.describe(env)
-        for warning in list_space_changes(policy.adapt_to_spaces(described), described):
-            print(f"warning: {warning}", file=sys.stderr)
+        trained = policy.adapt_to_spaces(described)
+        changes = list_space_changes(trained, described)
+        require_same_names(trained, described)
+        for change in changes:
+            warn("option", change)
     except ConfigError:
         env.close()
         raise
