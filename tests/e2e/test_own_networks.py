@@ -23,10 +23,12 @@ from tensorboard.backend.event_processing.event_accumulator import EventAccumula
 import slipstream as ss
 from slipstream.cli.main import run as run_command
 from slipstream.nets.kernels import library
+from slipstream.watch.reader import read_metrics
 
 pytestmark = pytest.mark.trains
 QUICK = {"total_steps": 600, "workers": 2, "copies": 2, "verdict": False, "show": "none", "backend": "thread"}
 SERVER = {"algorithm": "impala", "split": {"inference": "server"}, "backend": "process"}
+PAIR = {"actor": own.GaussianActor, "critic": own.Critic}
 KERAS = """
 import keras, numpy as np, slipstream as ss
 
@@ -40,6 +42,8 @@ if __name__ == "__main__":
     policy = ss.load("run", network=mine)
     mine.set_weights(policy.network.get_weights())
     assert (before[0] != mine.get_weights()[0]).any()
+    assert all(each.constraint is None or each.numpy().min() >= 0 for each in mine.weights)
+    assert all("moving" not in each.name or (each.numpy() != old).any() for each, old in zip(mine.weights, before))
     obs = np.random.default_rng(0).normal(size=(20, 4)).astype("float32")
     np.testing.assert_allclose(mine.predict(obs, verbose=0), policy.outputs(obs), atol=1e-5)
 """
@@ -61,6 +65,18 @@ def slow(*values: object) -> Any:
         ("CartPole-v1", own.OneArgument, {"algorithm": "a3c"}, False),
         ("Pendulum-v1", own.WithNormal, {}, True),
         ("CartPole-v1", own.make_q_network, {"algorithm": "dqn", "replay": {"start": 100}}, True),
+        ("CartPole-v1", own.WithBatchNorm, {"update": "sync"}, False),
+        ("CartPole-v1", own.make_drawing_q_network, {"algorithm": "dqn", "replay": {"start": 100}}, False),
+        ("Pendulum-v1", PAIR, {"replay": {"start": 500}}, False),
+        ("Pendulum-v1", own.WithBeta, {}, False),
+        slow("CartPole-v1", own.SamplingAgent, {}, True),
+        slow("CartPole-v1", own.Attending, {"algorithm": "a3c"}, False),
+        slow("CartPole-v1", own.RecurrentQ, {"algorithm": "dqn", "replay": {"start": 500}}, False),
+        slow("CartPole-v1", own.Noisy, {"algorithm": "a3c", "update": "gossip"}, False),
+        slow("Pendulum-v1", own.ActsAndEvaluates, {"algorithm": "a3c", "update": "server"}, False),
+        slow("Pendulum-v1", own.WithBeta, SERVER, False),
+        slow("Pendulum-v1", PAIR, {"algorithm": "tqc", "replay": {"start": 500, "kind": "prioritized"}}, False),
+        slow("Pendulum-v1", PAIR | {"actor": own.DeterministicActor}, {"algorithm": "td3", "replay.start": 500}, False),
         slow("CartPole-v1", own.Dueling, {"algorithm": "dqn", "replay": {"start": 100}}, False),
         slow("CartPole-v1", own.make_q_network, {"algorithm": "nstep_q"}, True),
         slow("CartPole-v1", own.Dropped, {"algorithm": "appo"}, False),
@@ -86,7 +102,18 @@ def test_it_trains_resumes_replays_and_is_exported(
     ss.export(tmp_path / "run", "torch.export")  # it compares the file with the policy
 
 
-@pytest.mark.parametrize("network", [own.WithCategorical, slow(own.WithCell), slow(own.DeepGRU), slow(own.DeepLSTM)])
+@pytest.mark.parametrize(
+    "network",
+    [
+        own.WithCategorical,
+        slow(own.WithCell),
+        slow(own.DeepGRU),
+        slow(own.DeepLSTM),
+        slow(own.Attending),
+        slow(own.WithBatchNorm),
+        slow(own.SamplingAgent),
+    ],
+)
 def test_onnx_takes_it(network: Any, tmp_path: Path) -> None:
     pytest.importorskip("onnxruntime")
     run = ss.train("CartPole-v1", network=network, run=tmp_path / "run", **QUICK)
@@ -177,6 +204,84 @@ def test_a_killed_worker_is_replaced_and_the_run_is_replayed(network: str, tmp_p
     ss.replay(tmp_path / "run")
 
 
+class Level(gym.Env):
+    """Its observations lie near 50."""
+
+    observation_space = gym.spaces.Box(40, 60, (3,))
+    action_space = gym.spaces.Box(-1, 1, (2,))
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        super().reset(seed=seed)
+        return self.step(np.zeros(2))[0], {}
+
+    def step(self, action: Any) -> Any:
+        return self.np_random.uniform(49, 51, 3).astype(np.float32), -float(np.abs(action).sum()), False, False, {}
+
+
+@pytest.mark.parametrize(
+    ("network", "name", "options"),
+    [
+        (own.ActsAndEvaluates, "standardizer.level", {"algorithm": "a3c", "workers": 4, "update": "lock"}),
+        (own.WithBatchNorm, "norm.running_mean", {"algorithm": "a3c", "workers": 1, "copies": 1}),
+        slow(own.WithBatchNorm, "norm.running_mean", {"algorithm": "a3c", "update": "hogwild"}),
+    ],
+)
+def test_running_statistics_follow_the_data_and_come_back_as_buffers(
+    network: Any, name: str, options: dict[str, Any], tmp_path: Path
+) -> None:
+    options = QUICK | {"preset": False, "time_limit": 50, "algo.rollout_steps": 5} | options
+    module = ss.load(ss.train(Level, network=network, run=tmp_path, **options)).network
+    assert module.get_buffer(name).tolist() == pytest.approx([50] * 3, abs=0.6)
+    assert {key: each.dtype for key, each in module.named_buffers()} == {
+        key: each.dtype for key, each in network(3, 2).named_buffers()
+    }
+
+
+@pytest.mark.parametrize("network", [own.Dropped, own.Noisy])
+def test_no_noise_enters_a_probability_ratio(network: Any, tmp_path: Path) -> None:
+    mine = network(4, 2)
+    torch.nn.init.normal_(mine.actor[-1].weight, std=2)
+    options = QUICK | {"workers": 1, "total_steps": 1_500, "algo": {"learning_rate": 1e-12, "rollout_steps": 64}}
+    ss.train("CartPole-v1", network=mine, run=tmp_path, **options)
+    assert max(line.get("approx_kl") or 0 for line in read_metrics(tmp_path)) < 1e-6
+
+
+def test_a_noisy_layer_is_trained_and_delivered_without_its_noise(tmp_path: Path) -> None:
+    run = ss.train("CartPole-v1", network=own.Noisy, algorithm="a3c", run=tmp_path, **QUICK)
+    layer = ss.load(run).network.actor[2]
+    assert (layer.sigma != 0.1).all()
+    assert not layer.noise.any()
+
+
+def test_forward_names_the_outputs_and_adds_a_loss(tmp_path: Path) -> None:
+    def forward(net: Any, obs: torch.Tensor) -> Any:
+        return {"logits": net.actor(obs), "value": net.critic(obs), "loss": (net.extra - 1).square()}
+
+    class Mine(own.Separate):
+        def __init__(self, obs_dim: int, n_actions: int, start: float) -> None:
+            super().__init__(obs_dim, n_actions)
+            self.extra = torch.nn.Parameter(torch.tensor(start))
+
+    options = QUICK | {"network": Mine, "network_kwargs": {"start": -1.0}}
+    with pytest.raises(ss.ConfigError, match="the parameter extra of Mine gets no gradient"):
+        ss.train("CartPole-v1", run=tmp_path / "unused", **options)
+    ss.train("CartPole-v1", forward=forward, run=tmp_path / "run", **options)
+    assert -1 < ss.load(tmp_path / "run", network=Mine, forward=forward).network.extra < 0
+    assert 3 < read_metrics(tmp_path / "run")[-1]["auxiliary_loss"] <= 4
+    with pytest.raises(ss.ConfigError, match="forward: the run had forward, which cannot be imported"):
+        ss.load(tmp_path / "run", network=Mine)
+
+
+def test_an_actor_comes_back_and_acts_as_the_policy(tmp_path: Path) -> None:
+    options = QUICK | {"replay.start": 500, "network_kwargs": {"critic": {"width": 9}}}
+    policy = ss.load(ss.train("Pendulum-v1", network=PAIR, run=tmp_path, **options))
+    obs = torch.randn(5, 3)
+    np.testing.assert_allclose(policy.act(obs.numpy()), 2 * policy.network.actor(obs)[0].tanh().detach(), atol=1e-5)
+    first, second = (critic.layers[0].weight for critic in policy.network.critics)
+    assert first.shape == (9, 4)
+    assert not first.allclose(second, atol=0.05)
+
+
 def test_a_configuration_repeats_its_torso_or_names_it(tmp_path: Path) -> None:
     class Torso(torch.nn.Linear):
         def __init__(self, shape: tuple[int, ...]) -> None:
@@ -190,7 +295,7 @@ def test_a_configuration_repeats_its_torso_or_names_it(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ({"algorithm": "sac"}, "take your feature extractor as torso="),
+        ({"algorithm": "sac"}, "sac needs an actor and a critic"),
         ({"algorithm": "cmaes"}, "network: it is for a3c"),
         ({"net": {"core": "lstm"}}, "net.core: it is incompatible with network="),
         ({"torso": own.Separate}, "incompatible with torso"),
@@ -221,13 +326,14 @@ def test_a_time_budget_trains_only_that_network(tmp_path: Path) -> None:
         ("Activation('relu')", "computed by compiled kernels"),
         slow("Dropout(0.5)", "computed by torch"),
         slow("Lambda(lambda x: x - keras.ops.mean(x, 1, keepdims=True))", "workers are threads"),
-        slow("BatchNormalization()", "which workers do not share"),
+        slow("BatchNormalization()", "training updates 2 buffers"),
+        slow("Dense(8, kernel_constraint='non_neg', kernel_regularizer='l2')", "computed by torch"),
     ],
 )
-def test_a_keras_model_trains_or_is_refused(layer: str, said: str, tmp_path: Path) -> None:
+def test_a_keras_model_trains(layer: str, said: str, tmp_path: Path) -> None:
     (tmp_path / "script.py").write_text(KERAS.format(layer=layer))
     variables = os.environ | {"KERAS_BACKEND": "torch", "KERAS_HOME": str(tmp_path)}
     command = [sys.executable, "script.py"]
     done = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, check=False)
-    assert done.returncode == layer.startswith("Batch"), done.stderr
+    assert done.returncode == 0, done.stderr
     assert said in done.stdout + done.stderr

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 import warnings
 from typing import Any
 
@@ -11,10 +12,13 @@ import pytest
 import torch
 from gymnasium import spaces
 from torch import Tensor, nn
+from torch import distributions as td
 
 from slipstream.config.options import Net
 from slipstream.errors import ConfigError
-from slipstream.nets.distributions import Head
+from slipstream.nets.copies import copy_module
+from slipstream.nets.distributions import Head, sample
+from slipstream.nets.heads import log_prob_and_entropy
 from slipstream.nets.kernels import library
 from slipstream.nets.own.compiled import TracedPolicy
 from slipstream.nets.own.construction import make_module
@@ -38,7 +42,7 @@ def make_task(space: Any = None, numbers: int = 0, by_value: bool = False) -> Ta
 
 
 def examine(source: Any, task: Task) -> dict[str, Any]:
-    return examine_module(make_module(source, task, 0, "Mine"), task, "Mine", library.get_library())
+    return examine_module(lambda seed: make_module(source, task, seed, "Mine"), task, "Mine", library.get_library())
 
 
 def with_forward(forward: Any, base: type = own.Separate) -> type:
@@ -54,6 +58,45 @@ class CellFirst(own.WithCell):
         return self.actor(hx), self.critic(hx), (hx, cx)
 
 
+class Squeezed(own.Separate):
+    def forward(self, x: Tensor) -> Any:
+        return self.actor(x).squeeze(-1), self.critic(x)
+
+
+class WithSpread(own.Separate):
+    def __init__(self, obs_dim: int, n_actions: int) -> None:
+        super().__init__(obs_dim, n_actions)
+        self.var = nn.Linear(obs_dim, n_actions)
+
+    def forward(self, x: Tensor) -> Any:
+        return self.actor(x), nn.functional.softplus(self.var(x)), self.critic(x)
+
+
+class Nameless(nn.Module):
+    def __init__(self, obs_dim: int) -> None:
+        super().__init__()
+        self.first, self.second = nn.Linear(obs_dim, 1), nn.Linear(obs_dim, 1)
+
+    def forward(self, x: Tensor) -> Any:
+        return self.first(x), self.second(x)
+
+
+def name_outputs(self: Any, x: Tensor) -> Any:
+    return {"value": self.critic(x), "logits": self.actor(x)}
+
+
+def take_one_row(self: Any, x: Tensor) -> Any:
+    return self.actor(x.view(1, -1)), self.critic(x.view(1, -1))
+
+
+def mask_logits(self: Any, x: Tensor, action_mask: Tensor) -> Any:
+    return self.actor(x).masked_fill(~action_mask, -torch.inf), self.critic(x)
+
+
+def read_mask(self: Any, x: Tensor, action_mask: Tensor) -> Any:
+    return self.actor(x), self.critic(x) * action_mask.sum(1, keepdim=True)
+
+
 DISCRETE, CONTINUOUS, BY_VALUE = make_task(), make_task(numbers=2), make_task(by_value=True)
 IMAGES, CHANNELS_LAST = (make_task(spaces.Box(0, 255, shape, np.uint8)) for shape in ((2, 40, 40), (40, 40, 2)))
 
@@ -64,6 +107,13 @@ IMAGES, CHANNELS_LAST = (make_task(spaces.Box(0, 255, shape, np.uint8)) for shap
         (own.Separate, DISCRETE, "returns logits, a value", ""),
         (own.Shared, DISCRETE, "returns a value, probabilities", ""),
         (own.WithCategorical, DISCRETE, "returns a distribution", ""),
+        (own.SamplingAgent, DISCRETE, "get_action_and_value gets floats [B, 4]", ""),
+        (own.Separate, make_task(numbers=1), "returns means (with a log_std that Slipstream adds), a value", ""),
+        (Squeezed, make_task(numbers=1), "returns means (with a log_std that Slipstream adds), a value", ""),
+        (with_forward(name_outputs), DISCRETE, "returns a value, logits", ""),
+        (with_forward(take_one_row), DISCRETE, "one at a time", "takes no batch"),
+        (with_forward(mask_logits), DISCRETE, "and a mask", "invert"),
+        (WithSpread, CONTINUOUS, "means, variances, a value", "softplus"),
         (own.Clamped, DISCRETE, "returns logits", "clamp in the forward"),
         (own.Dropped, DISCRETE, "returns logits", "the layer actor.2 (Dropout)"),
         (own.Separate, CONTINUOUS, "a log_std that Slipstream adds", ""),
@@ -127,6 +177,12 @@ def normalize_in_acting(self: Any, x: Tensor) -> Any:
     return (self.actor(x) if self.training else self.actor(x).softmax(1)), self.critic(x)
 
 
+def keep_own_level(self: Any, x: Tensor) -> Any:
+    if self.training:
+        self.level = x.mean(0)
+    return own.Separate.forward(self, x - getattr(self, "level", 0))
+
+
 def keep_own_state(self: Any, x: Tensor) -> Any:
     self.last = x + getattr(self, "last", 0)
     return self.actor(self.last), self.critic(x)
@@ -135,15 +191,19 @@ def keep_own_state(self: Any, x: Tensor) -> Any:
 @pytest.mark.parametrize(
     ("source", "task", "problem"),
     [
-        (own.Separate, make_task(numbers=1), "do not tell the mean from the value"),
-        (with_forward(return_both_from_layers), CONTINUOUS, "do not tell the means from a standard deviation"),
+        (Nameless, make_task(numbers=1), "do not tell the mean from the value"),
+        (with_forward(read_mask), DISCRETE, "uses its mask for more than ruling out"),
+        (with_forward(lambda self, x: {"logit": self.actor(x)}), DISCRETE, "did you mean 'logits'"),
+        (with_forward(lambda self, x: {"probs": self.actor(x), "value": self.critic(x)}), DISCRETE, "do not sum to 1"),
+        (with_forward(keep_own_level), DISCRETE, r"changes level in train\(\) mode"),
+        (with_forward(return_both_from_layers), CONTINUOUS, "do not tell the mean from a standard deviation"),
         (own.make_q_network, DISCRETE, "give algorithm='dqn'"),
         (own.Separate, BY_VALUE, "an actor and a critic are for a3c"),
         (with_forward(nn.Module.forward), DISCRETE, "is not defined"),
         (with_forward(normalize_in_acting), DISCRETE, r"other outputs in train\(\) mode"),
-        (with_forward(keep_own_state), DISCRETE, "keeps a state of its own"),
+        (with_forward(keep_own_state), DISCRETE, "keeps a state of its own in last"),
         (with_forward(lambda self, x: (self.actor(x).softmax(0), self.critic(x))), DISCRETE, "mixes the observations"),
-        (with_forward(lambda self, x: (self.actor(x.view(1, -1)), self.critic(x))), DISCRETE, "raised RuntimeError"),
+        (with_forward(lambda self, x: (self.actor(x[..., 1:]), self.critic(x))), DISCRETE, "raised RuntimeError"),
         (lambda: own.Separate(4, 5), DISCRETE, r"returns \[B, 5\], \[B, 1\], and it should be 3 logits"),
     ],
 )
@@ -175,13 +235,100 @@ def test_an_input_that_the_module_was_not_written_for_gives_no_warning() -> None
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         examine(module, task)
-    assert not caught
+    assert not [str(each.message) for each in caught]
 
 
 def test_what_cannot_be_made_or_shared_is_named() -> None:
-    with pytest.raises(ConfigError, match="Mine needs width; give an instance"):
+    with pytest.raises(ConfigError, match="Mine needs width; give network_kwargs={'width': ...}"):
         examine(lambda obs_dim, width: None, DISCRETE)
     with pytest.raises(ConfigError, match="is TorchScript"):
         examine(torch.jit.trace(nn.Linear(4, 3), torch.zeros(1, 4)), BY_VALUE)
-    with pytest.raises(ConfigError, match="network: Mine changes its buffer"):
-        examine(nn.Sequential(nn.BatchNorm1d(4), nn.Linear(4, 3)), BY_VALUE)
+    with pytest.raises(ConfigError, match=r"Mine\(input_dim=4\) raised TypeError"):
+        examine(lambda input_dim: input_dim[0], DISCRETE)
+
+
+def add_to(module: nn.Module, **attributes: Any) -> nn.Module:
+    for name, value in attributes.items():
+        setattr(module, name, value)
+    return module
+
+
+def pass_hidden(self: Any, x: Tensor) -> Any:
+    return own.Separate.forward(self, self.hidden[0](x))
+
+
+def project(self: Any, x: Tensor) -> Any:
+    return own.Separate.forward(self, x * self.factors)
+
+
+@pytest.mark.parametrize(
+    ("forward", "make_attributes", "problem"),
+    [
+        (pass_hidden, lambda: {"hidden": [nn.Linear(4, 4)]}, "hidden[0] is not registered"),
+        (pass_hidden, lambda: {"hidden": {0: nn.LayerNorm(4)}}, "hidden[0] is not registered"),
+        (project, lambda: {"factors": torch.randn(4)}, "factors is drawn anew"),
+        (project, lambda: {"factors": torch.ones(4), "unused": torch.randn(4)}, ""),
+    ],
+)
+def test_what_the_state_dict_would_lose_is_named(forward: Any, make_attributes: Any, problem: str) -> None:
+    found = examine(lambda: add_to(with_forward(forward)(4, 3), **make_attributes()), DISCRETE)["problem"]
+    assert found.startswith(problem)
+    assert bool(found) == bool(problem)
+
+
+def test_a_parameter_without_a_gradient_is_named() -> None:
+    detached = with_forward(lambda self, x: (self.actor(x).detach(), self.critic(x)))
+    assert "actor.0.weight" in examine(detached, DISCRETE)["untrained"]["always"]
+    silent = type("Layer", (own.NoisyLayer,), {"reset_noise": None})
+    assert "buffer noise is 0" in examine(lambda: silent(4, 3), BY_VALUE)["untrained"]["always"]["sigma"]
+    assert examine(own.Noisy, DISCRETE)["untrained"] == {"always": {}, "in_eval_mode": {}}
+
+
+@pytest.mark.parametrize(
+    ("space", "compute"),
+    [
+        (spaces.Box(0, 11, (4,), np.int64), lambda x: nn.functional.one_hot(x.long(), 12)[..., 1:5].sum(1) + x / 9),
+        (spaces.Box(0, 2, (4,), np.uint8), lambda x: nn.functional.one_hot(x.long(), 3)[..., 1].float()),
+        (spaces.Box(1, np.inf, (4,)), torch.log),
+    ],
+)
+def test_a_module_gets_only_observations_of_its_space(space: Any, compute: Any) -> None:
+    findings = examine(with_forward(lambda self, x: own.Separate.forward(self, compute(x))), make_task(space))
+    assert np.isfinite(findings["signature"]).all()
+
+
+def test_a_copy_computes_with_its_own_layers_and_keeps_its_hooks() -> None:
+    original = own.Separate(4, 3)
+    original.steps = [lambda x: original.actor(x)]
+    original.lock = threading.Lock()
+    original.critic = nn.utils.weight_norm(nn.Linear(4, 1))
+    original.actor[2].bias.register_hook(lambda gradient: 5 * gradient)
+    copied = copy_module(original)
+    copied.steps[0](torch.ones(1, 4)).sum().backward()
+    assert copied.actor[2].bias.grad.tolist() == [5, 5, 5]
+    assert original.actor[2].bias.grad is None
+
+
+@pytest.mark.parametrize(
+    "make",
+    [
+        lambda x: td.Beta(1 + x.exp(), 1 + (-x).exp()),
+        lambda x: td.Laplace(x, torch.tensor([0.5, 1.0])),
+        lambda x: td.TransformedDistribution(td.Normal(x, 0.5), [td.TanhTransform(), td.AffineTransform(1, 2)]),
+        lambda x: td.MultivariateNormal(x, scale_tril=torch.tensor([[1.0, 0.0], [0.5, 1.0]])),
+        lambda x: td.Independent(td.StudentT(3.0, x, 1.0), 1),
+    ],
+)
+def test_any_distribution_keeps_its_densities(make: Any) -> None:
+    source = with_forward(lambda self, x: (make(self.actor(x)), self.critic(x)))
+    form = Form(**examine(source, CONTINUOUS)["form"])
+    policy = OwnPolicy(make_module(source, CONTINUOUS, 1, "Mine"), CONTINUOUS, form, Net())
+    obs = torch.randn(5, 2, 4, generator=torch.Generator().manual_seed(0))
+    (params, _), _ = policy(obs, torch.zeros(2, 0), torch.zeros(5, 2, dtype=torch.bool))
+    raw = sample(policy.head, params.detach().flatten(0, 1).numpy(), np.random.default_rng(0))
+    log_prob, entropy = log_prob_and_entropy(policy.head, params, torch.from_numpy(raw).reshape(5, 2, 2))
+    theirs = make(policy.network.actor(obs.flatten(0, 1)))
+    middle, stretch = (0.5, 0.5) if isinstance(theirs, td.Beta) else (1.0, 2.0)
+    expected = theirs.log_prob(middle + stretch * torch.from_numpy(raw)).reshape(10, -1).sum(1) + 2 * np.log(stretch)
+    torch.testing.assert_close(log_prob.flatten(), expected, atol=1e-4, rtol=1e-4)
+    assert torch.autograd.grad(entropy.sum() + log_prob.sum(), policy.network.actor[2].bias)[0].isfinite().all()

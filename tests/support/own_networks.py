@@ -156,3 +156,162 @@ class Convolutional(nn.Module):
         x = F.relu(self.conv2(F.relu(self.conv1(x / self.divisor))))
         hx, cx = self.lstm(x.reshape(x.size(0), -1), (hx, cx))
         return self.actor(hx), self.critic(hx), hx, cx
+
+
+class SamplingAgent(Separate):
+    """It has the methods of CleanRL's agents, and no `forward`."""
+
+    forward = nn.Module.forward
+
+    def get_action_and_value(self, x: Tensor, action: Tensor | None = None) -> Any:
+        policy = Categorical(logits=self.actor(x))
+        action = policy.sample() if action is None else action
+        return action, policy.log_prob(action), policy.entropy(), self.critic(x)
+
+
+class Standardizer(nn.Module):
+    """Its statistics change only in `update`, which assigns to them."""
+
+    def __init__(self, width: int) -> None:
+        super().__init__()
+        self.register_buffer("level", torch.zeros(width))
+        self.register_buffer("count", torch.tensor(0))
+
+    def forward(self, x: Tensor) -> Tensor:
+        return x - self.level
+
+    def update(self, x: Tensor) -> None:
+        self.count += len(x)
+        self.level = self.level + len(x) / self.count * (x.mean(0) - self.level)
+
+
+class ActsAndEvaluates(nn.Module):
+    """It has the methods of rsl_rl's networks."""
+
+    def __init__(self, num_actor_obs: int, num_actions: int) -> None:
+        super().__init__()
+        self.standardizer = Standardizer(num_actor_obs)
+        self.actor = make_mlp(num_actor_obs, num_actions)
+        self.critic = make_mlp(num_actor_obs, 1)
+        self.std = nn.Parameter(torch.ones(num_actions))
+
+    def act(self, obs: Tensor) -> Tensor:
+        self.distribution = Normal(self.actor(self.standardizer(obs)), self.std)
+        return self.distribution.sample()
+
+    def evaluate(self, obs: Tensor) -> Tensor:
+        return self.critic(self.standardizer(obs))
+
+
+class WithBatchNorm(Separate):
+    def __init__(self, obs_dim: int, n_actions: int) -> None:
+        super().__init__(obs_dim, n_actions)
+        self.norm = nn.BatchNorm1d(obs_dim)
+
+    def forward(self, x: Tensor) -> Any:
+        return super().forward(self.norm(x))
+
+
+class NoisyLayer(nn.Linear):
+    """A method draws its noise, which acts only in `train()` mode."""
+
+    def __init__(self, inputs: int, outputs: int) -> None:
+        super().__init__(inputs, outputs)
+        self.sigma = nn.Parameter(torch.full((outputs, inputs), 0.1))
+        self.register_buffer("noise", torch.zeros(outputs, inputs))
+
+    def reset_noise(self) -> None:
+        self.noise = torch.randn_like(self.noise)
+
+    def forward(self, x: Tensor) -> Tensor:
+        return F.linear(x, self.weight + self.training * self.sigma * self.noise, self.bias)
+
+
+class DrawingLayer(NoisyLayer):
+    reset_noise = None
+
+    def forward(self, x: Tensor) -> Tensor:
+        return F.linear(x, self.weight + self.sigma * self.noise.normal_(), self.bias)
+
+
+class Noisy(Separate):
+    def __init__(self, obs_dim: int, n_actions: int) -> None:
+        super().__init__(obs_dim, n_actions)
+        self.actor[2] = NoisyLayer(16, n_actions)
+
+
+def make_drawing_q_network(obs_dim: int, n_actions: int) -> nn.Module:
+    return nn.Sequential(nn.Linear(obs_dim, 16), nn.ReLU(), DrawingLayer(16, n_actions))
+
+
+class WithBeta(nn.Module):
+    def __init__(self, obs_dim: int, n_actions: int) -> None:
+        super().__init__()
+        self.actor = make_mlp(obs_dim, 2 * n_actions)
+        self.critic = make_mlp(obs_dim, 1)
+
+    def forward(self, x: Tensor) -> Any:
+        return torch.distributions.Beta(*(1 + F.softplus(self.actor(x))).chunk(2, 1)), self.critic(x)
+
+
+class Attending(nn.Module):
+    """An LSTM, and attention over its last outputs, of which a flag says which exist."""
+
+    def __init__(self, obs_dim: int, n_actions: int) -> None:
+        super().__init__()
+        self.cell = nn.LSTMCell(obs_dim, 8)
+        self.attention = nn.MultiheadAttention(8, 2)
+        self.actor = nn.Linear(8, n_actions)
+        self.critic = nn.Linear(8, 1)
+
+    def initial_state(self, batch_size: int) -> Any:
+        cell = torch.zeros(batch_size, 8), torch.zeros(batch_size, 8)
+        return {"past": torch.zeros(3, batch_size, 8), "is_empty": torch.ones(batch_size, 3).bool(), "cell": cell}
+
+    def forward(self, x: Tensor, state: Any) -> Any:
+        hx, cx = self.cell(x, state["cell"])
+        past = torch.cat([state["past"][1:], hx[None]])
+        is_empty = torch.cat([state["is_empty"][:, 1:], torch.zeros_like(state["is_empty"][:, :1])], 1)
+        x = hx + self.attention(hx[None], past, past, key_padding_mask=is_empty)[0][0]
+        state = {"cell": (hx, cx), "past": past, "is_empty": is_empty}
+        return {"logits": self.actor(x), "value": self.critic(x), "state": state}
+
+
+class RecurrentQ(nn.Module):
+    def __init__(self, obs_dim: int, n_actions: int) -> None:
+        super().__init__()
+        self.cell = nn.GRUCell(obs_dim, 16)
+        self.head = nn.Linear(16, n_actions)
+
+    def forward(self, x: Tensor, h: Tensor) -> Any:
+        h = self.cell(x, h)
+        return self.head(h), h
+
+
+class GaussianActor(nn.Module):
+    def __init__(self, obs_dim: int, n_actions: int, width: int = 16) -> None:
+        super().__init__()
+        self.layers = make_mlp(obs_dim, 2 * n_actions, width)
+
+    def forward(self, x: Tensor) -> Any:
+        mean, log_std = self.layers(x).chunk(2, 1)
+        return mean, log_std
+
+
+class DeterministicActor(nn.Module):
+    def __init__(self, obs_dim: int, n_actions: int, max_action: float) -> None:
+        super().__init__()
+        self.layers = make_mlp(obs_dim, n_actions)
+        self.max_action = max_action
+
+    def forward(self, x: Tensor) -> Tensor:
+        return self.max_action * self.layers(x).tanh()
+
+
+class Critic(nn.Module):
+    def __init__(self, obs_dim: int, n_actions: int, n_quantiles: int, width: int = 16) -> None:
+        super().__init__()
+        self.layers = make_mlp(obs_dim + n_actions, n_quantiles, width)
+
+    def forward(self, obs: Tensor, action: Tensor) -> Tensor:
+        return self.layers(torch.cat([obs, action], 1))

@@ -60,7 +60,7 @@ def make_sampler(run: Run, network: AnyNetwork, head: distributions.Head, envs: 
     if isinstance(network, Compiled):
         sample = network.distribution.sample
     if run.traits.explore is None:
-        if run.correlated_noise and head.kind in ("gaussian", "mixed"):
+        if run.correlated_noise and head.kind in ("gaussian", "mixed") and head.family is None:
             return CorrelatedNoise(head, run.correlated_noise, run.algo.rollout_steps, sample)
         return sample
     noise = EpsilonGreedy(head, envs) if is_value_based(run) else ActionNoise(head, envs, sample)

@@ -42,6 +42,16 @@ class FlatNetwork:
             return choose_forward(self.network, partial(make_compiled_forward, kernels, self.weights))
         return choose_forward(self.network)
 
+    def list_changing_buffers(self) -> tuple[list[Piece], list[Piece]]:
+        """Return the running statistics and the noise of a module of the user's."""
+        if isinstance(self.network, TorchFree):
+            return [], []
+        from slipstream.nets.buffers import gather_roles
+
+        roles = gather_roles(self.network)
+        statistics = [piece for piece in self.pieces if piece.name in roles.statistics]
+        return statistics, [piece for piece in self.pieces if piece.name in roles.noise]
+
 
 @dataclass(frozen=True)
 class Traits:

@@ -52,12 +52,12 @@ def warn_of_muon(run: Run, objects: UserObjects, env: Description, matrices: tup
 
 
 def _list_unsuited_parameters(network: AnyNetwork) -> set[str]:
-    """Name the parameters of norms and embeddings, and those without a gradient."""
+    """Name the buffers, the parameters of norms and embeddings, and those without a gradient."""
     if isinstance(network, TorchFree):
         return set()
     from torch import nn
 
-    names = set()
+    names = {name for name, _ in network.named_buffers()}
     for name, parameter in network.named_parameters():
         owner = network.get_submodule(name.rpartition(".")[0])
         if isinstance(owner, nn.LayerNorm | nn.RMSNorm | nn.Embedding | nn.EmbeddingBag) or not parameter.requires_grad:

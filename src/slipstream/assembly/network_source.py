@@ -7,9 +7,10 @@ import os
 import pickle
 import re
 import sys
-from collections.abc import Callable
+import warnings
+from collections.abc import Callable, Mapping
 from contextlib import nullcontext, suppress
-from copy import deepcopy
+from copy import copy
 from typing import Any
 
 import cloudpickle
@@ -21,6 +22,8 @@ from slipstream.envs.core.registrations import locate_definition
 from slipstream.errors import ConfigError, abbreviate_value, format_one_line, nearest
 
 IMPORTABLE = re.compile(r".+:[\w.]+")
+PAIR = re.compile(r"actor=(?P<actor>.+), ?critic=(?P<critic>.+)")
+ROLES = ("actor", "critic")
 IN_PYTHON = " (given in Python)"
 
 
@@ -32,22 +35,24 @@ class NetworkSource:
         title: a name for messages.
         given: the class, the factory or the instance; None until this process has needed it.
         findings: those of the last examination; see `nets.own.examination`.
+        forward: the source of the option `forward`, if this call has given it.
     """
 
-    def __init__(self, given: Any) -> None:
+    def __init__(self, given: Any, option: str = "network") -> None:
+        self.option = option
+        self.forward: NetworkSource | None = None
         self.findings: Json = {}
         self.given: Any = None
         self._packed = b""
         keras = sys.modules.get("keras")
         self._has_keras = keras is not None and keras.backend.backend() == "torch"
         if isinstance(given, str | os.PathLike):
-            self.name = _check_name(os.fspath(given))
+            self.name = _check_name(os.fspath(given), option)
             self.title = self.name.rpartition(":")[2]
         elif not callable(given):
-            raise ConfigError(
-                f"network: {abbreviate_value(given)} is not a network; give an nn.Module, its class, a function that "
-                "makes one, or FILE.py:NAME"
-            )
+            kinds = "an nn.Module, its class, a function that makes one" if option == "network" else "a function"
+            what = "a network" if option == "network" else "callable"
+            raise ConfigError(f"{option}: {abbreviate_value(given)} is not {what}; give {kinds}, or FILE.py:NAME")
         elif hasattr(given, "get_weights") and not isinstance(given, type):  # a Keras model
             self._name_object(type(given).__name__, None)
             self.given = given
@@ -70,12 +75,17 @@ class NetworkSource:
         """Whether a later command finds it by its name."""
         return not self.name.endswith(IN_PYTHON)
 
+    @property
+    def is_instance(self) -> bool:
+        """Whether this process has been given a network that is already constructed."""
+        return hasattr(self.given, "state_dict") and not isinstance(self.given, type)
+
     def __call__(self) -> Any:
         """Return the class, the factory or the instance."""
         if self._has_keras and "keras" not in sys.modules:  # in a worker
             os.environ["KERAS_BACKEND"] = "torch"
         if self.given is None:
-            self.given = _unpack(self._packed) if self._packed else import_definition("network", self.name)
+            self.given = _unpack(self._packed) if self._packed else import_definition(self.option, self.name)
         return self.given
 
     def __getstate__(self) -> Json:
@@ -85,15 +95,45 @@ class NetworkSource:
         return vars(self) | {"given": None}
 
 
+class PairSource(NetworkSource):
+    """The sources of an actor and of a critic."""
+
+    def __init__(self, given: Mapping[str, Any]) -> None:
+        if set(given) != set(ROLES):
+            raise ConfigError(
+                f"network: a dictionary has the keys 'actor' and 'critic', not {abbreviate_value([*given])}"
+            )
+        self.sources = {role: NetworkSource(given[role]) for role in ROLES}
+        self.forward = None
+        self.findings = {}
+        self.given = None
+        self.title = " and ".join(source.title for source in self.sources.values())
+        self.name = ",".join(f"{role}={source.name}" for role, source in self.sources.items())
+        if not all(source.is_importable for source in self.sources.values()):
+            titles = (f"{role}={source.title}" for role, source in self.sources.items())
+            self.name = ",".join(titles) + IN_PYTHON
+
+    def __getstate__(self) -> Json:
+        return vars(self)
+
+
+def make_source(given: Any) -> NetworkSource:
+    """Make the source of what `network=` was given, or of the name that a run has stored."""
+    is_name = isinstance(given, str) and not given.endswith(IN_PYTHON)
+    if is_name and (pair := PAIR.fullmatch(given)):
+        return PairSource(pair.groupdict())
+    return PairSource(given) if isinstance(given, Mapping) else NetworkSource(given)
+
+
 def _pack(given: Any) -> bytes:
     """Keras pickles a model in its file format, which names the user's classes without their code."""
     if isinstance(given, type) or not hasattr(given, "get_weights"):
-        return bytes(cloudpickle.dumps(({}, cloudpickle.dumps(given))))
+        return bytes(cloudpickle.dumps(({}, _pickle_with_hooks(given))))
     classes = {type(each).__name__: type(each) for each in given._flatten_layers()}
     own = {name: kind for name, kind in classes.items() if not kind.__module__.startswith("keras.")}
     if "Lambda" not in classes:  # its function would lose its globals
         with suppress(Exception):
-            _unpack(packed := cloudpickle.dumps((own, cloudpickle.dumps(given))))
+            _unpack(packed := cloudpickle.dumps((own, cloudpickle.dumps((given, [])))))
             return bytes(packed)
     raise TypeError("Keras cannot save and load this model; a function that makes it would train in processes")
 
@@ -101,26 +141,43 @@ def _pack(given: Any) -> bytes:
 def _unpack(packed: bytes) -> Any:
     classes, data = pickle.loads(packed)
     with sys.modules["keras"].saving.custom_object_scope(classes) if classes else nullcontext():
-        return pickle.loads(data)
+        given, hooks = pickle.loads(data)
+    for parameter, hook in hooks:
+        parameter.register_hook(hook)
+    return given
+
+
+def _pickle_with_hooks(given: Any) -> bytes:
+    """Torch pickles a parameter without its hooks."""
+    hooks = []
+    if hasattr(given, "state_dict") and not isinstance(given, type):
+        from slipstream.nets.copies import list_hooks
+
+        hooks = [(parameter, hook) for parameter in given.parameters() for hook in list_hooks(parameter)]
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", "backward hook")
+        return bytes(cloudpickle.dumps((given, hooks)))
 
 
 def _copy_instance(module: Any) -> Any:
+    from slipstream.nets.copies import copy_module
+
     try:
-        return deepcopy(module).cpu()
+        return copy_module(module).cpu()
     except Exception as error:
         raise ConfigError(
             f"network: this instance cannot be copied ({format_one_line(error)}); give its class"
         ) from None
 
 
-def _check_name(name: str) -> str:
+def _check_name(name: str, option: str) -> str:
     if name.endswith(IN_PYTHON):
         raise ConfigError(
-            f"network: the run had {name.removesuffix(IN_PYTHON)}, which cannot be imported here; give it as "
-            "network= in Python, or as --network FILE.py:NAME"
+            f"{option}: the run had {name.removesuffix(IN_PYTHON)}, which cannot be imported here; give it as "
+            f"{option}= in Python, or as --{option} FILE.py:NAME"
         )
     if not IMPORTABLE.fullmatch(name):
-        raise ConfigError(f"network: {name!r} is neither FILE.py:NAME nor module:NAME")
+        raise ConfigError(f"{option}: {name!r} is neither FILE.py:NAME nor module:NAME")
     return make_name_absolute(name)
 
 
@@ -142,10 +199,20 @@ def import_definition(option: str, name: str) -> Any:
     raise ConfigError(f"{option}: {place} has no {path!r}.{hint}")
 
 
-def choose_own_code(torso: Callable[..., Any] | None, network: object) -> Callable[..., Any] | None:
-    """Return `UserObjects.torso` for these two arguments of a public function."""
+def choose_own_code(
+    torso: Callable[..., Any] | None, network: object, forward: object = None
+) -> Callable[..., Any] | None:
+    """Return `UserObjects.torso` for these arguments of a public function."""
     if network is None or (isinstance(network, str) and not network):
-        return torso
-    if torso is not None:
+        if forward and not isinstance(torso, NetworkSource):
+            raise ConfigError("forward: it calls your network; give network with it")
+        source = torso
+    elif torso is not None:
         raise ConfigError("network: it replaces the whole network, so it is incompatible with torso")
-    return network if isinstance(network, NetworkSource) else NetworkSource(network)
+    else:
+        source = network if isinstance(network, NetworkSource) else make_source(network)
+    if forward and isinstance(source, NetworkSource):
+        source = copy(source)
+        source.findings = {}
+        source.forward = NetworkSource(forward, "forward")
+    return source

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -10,12 +11,14 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.assembly.architecture import derive_weights_seed, is_value_based
-from slipstream.assembly.network_source import NetworkSource
+from slipstream.assembly.environment import describe_critics
+from slipstream.assembly.network_source import ROLES, NetworkSource, PairSource, make_source
+from slipstream.config.arguments import External
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.envs.core.spaces import find_bounded_components, get_action_range
 from slipstream.envs.description import Description
-from slipstream.errors import ConfigError, format_one_line
+from slipstream.errors import ConfigError, abbreviate_value, format_one_line
 from slipstream.nets.kernels import library
 from slipstream.nets.kernels.library import Library
 from slipstream.nets.own.compiled import TracedPolicy
@@ -24,14 +27,16 @@ from slipstream.nets.own.task import Task
 from slipstream.rollout import Array
 
 if TYPE_CHECKING:
-    from slipstream.nets.own.policy import OwnPolicy
+    from torch import nn
+
+    from slipstream.nets.policy import Policy
 
 SIGNATURE_TOLERANCE = 0.01
 
 
 def get_source(run: Run, objects: UserObjects) -> NetworkSource:
     """Return what the run was given; raise ConfigError if it has only a name that cannot be imported."""
-    return objects.torso if isinstance(objects.torso, NetworkSource) else NetworkSource(run.network)
+    return objects.torso if isinstance(objects.torso, NetworkSource) else make_source(run.network)
 
 
 def describe_task(run: Run, env: Description) -> Task:
@@ -46,7 +51,7 @@ def describe_task(run: Run, env: Description) -> Task:
     if not is_plain:
         raise ConfigError(f"network: with {run.algorithm} it cannot have the actions {format_one_line(actions)}")
     middle, stretch = np.zeros(0), np.ones(0)
-    if isinstance(actions, spaces.Box) and group.head.kind == "gaussian":
+    if isinstance(actions, spaces.Box) and not group.head.choices:
         is_bounded = find_bounded_components(actions).ravel()
         low, high = (
             np.where(is_bounded, bound.ravel(), end)
@@ -69,20 +74,71 @@ def describe_task(run: Run, env: Description) -> Task:
     )
 
 
+def _describe_call(run: Run, source: NetworkSource, env: Description) -> Task:
+    """Add the function of the option `forward` to the task."""
+    forward = source.forward or (NetworkSource(run.forward, "forward") if run.forward else None)
+    return replace(describe_task(run, env), forward=forward and forward())
+
+
+def _make_module(run: Run, objects: UserObjects, task: Task, role: str, seed: int) -> nn.Module:
+    """Construct the network, or its `role` in a pair, with `network_kwargs`."""
+    from slipstream.nets.own.construction import is_instance, make_module
+
+    source = get_source(run, objects)
+    source = source.sources[role] if isinstance(source, PairSource) else source
+    given = source()
+    kwargs = {} if is_instance(given) else _join_kwargs(run, objects, given, role)
+    critics = describe_critics(run)
+    return make_module(given, task, seed, source.title, kwargs, critics.quantiles if critics else 1)
+
+
+def _join_kwargs(run: Run, objects: UserObjects, factory: object, role: str) -> Json:
+    bound = factory.keywords if isinstance(factory, partial) else {}
+    kwargs = {}
+    for name, value in run.network_kwargs.items():
+        if name in bound or (role and name in ROLES and name != role):
+            continue
+        if isinstance(value, External) and value.key not in objects.arguments:
+            raise ConfigError(
+                f"network_kwargs.{name}: it was a {value.kind}, which is not stored with the policy; give an instance "
+                "as network=, or a functools.partial of its class with that argument"
+            )
+        kwargs[name] = objects.arguments[value.key] if isinstance(value, External) else value
+    own = kwargs.pop(role, {})
+    return kwargs | own
+
+
 def get_findings(run: Run, objects: UserObjects, env: Description) -> Json:
     """Examine the module, unless another process has. Raises ConfigError if it does not suit the run."""
-    source, task = get_source(run, objects), describe_task(run, env)
-    if source.findings.get("key") != task.key:
+    source, critics = get_source(run, objects), describe_critics(run)
+    key = repr((describe_task(run, env).key, critics, abbreviate_value(run.network_kwargs)))
+    if source.findings.get("key") != key:
         import torch
 
-        from slipstream.nets.own.construction import make_module
         from slipstream.nets.own.examination import examine_module
+        from slipstream.nets.own.pair_examination import examine_pair
         from slipstream.nets.torch_defaults import use_float32
 
-        module = make_module(source(), task, 0, source.title)
+        task = _describe_call(run, source, env)
+        make = partial(_make_module, run, objects, task)
         with use_float32(), torch.random.fork_rng(devices=[]):  # dropout draws from the program's generator
-            source.findings = examine_module(module, task, source.title, library.get_library())
+            if isinstance(source, PairSource) and critics is not None:
+                findings = examine_pair(make, task, critics, {role: source.sources[role].title for role in ROLES})
+            else:
+                findings = examine_module(partial(make, ""), task, source.title, library.get_library())
+        source.findings = findings | {"key": key}
     return source.findings
+
+
+def check_trainable(run: Run, objects: UserObjects, findings: Json, has_ratio: bool) -> None:
+    """Raise ConfigError if the module would not be trained whole, or would not come back whole."""
+    source = get_source(run, objects)
+    if findings["problem"]:
+        raise ConfigError(f"network: {findings['problem']}")
+    untrained = findings["untrained"]["always"] | (findings["untrained"]["in_eval_mode"] if has_ratio else {})
+    for name, reason in untrained.items():
+        if not run.net.freezes(name):
+            raise ConfigError(f"network: the parameter {name} of {source.title} {reason}")
 
 
 def check_same_network(signature: Sequence[float], findings: Json) -> None:
@@ -97,18 +153,47 @@ def check_same_network(signature: Sequence[float], findings: Json) -> None:
         )
 
 
-def build_own_module(run: Run, objects: UserObjects, env: Description) -> OwnPolicy:
+def build_own_module(run: Run, objects: UserObjects, env: Description) -> Policy:
     """Build the policy in torch, with the initial weights of the run's seed or of the user's instance."""
+    from slipstream.nets.buffers import Roles, assign_roles
     from slipstream.nets.frozen import freeze_parameters
-    from slipstream.nets.own.construction import make_module
     from slipstream.nets.own.form import Form
     from slipstream.nets.own.policy import OwnPolicy
 
-    source, task = get_source(run, objects), describe_task(run, env)
-    form = Form(**get_findings(run, objects, env)["form"])
-    module = make_module(source(), task, derive_weights_seed(run), source.title)
-    freeze_parameters(module, run.net.frozen)
-    return OwnPolicy(module, task, form, run.net, has_kernels=run.kernels and library.get_library() is not None)
+    source, findings = get_source(run, objects), get_findings(run, objects, env)
+    task, form = _describe_call(run, source, env), Form(**findings["form"])
+    module = _make_module(run, objects, task, "actor" if "critic" in findings else "", derive_weights_seed(run))
+    assign_roles(module, Roles(**findings["roles"]))
+    policy: Policy
+    if "critic" in findings:
+        policy = _add_critics(run, objects, module, task, findings)
+    else:
+        policy = OwnPolicy(module, task, form, run.net, has_kernels=run.kernels and library.get_library() is not None)
+    freeze_parameters(policy.get_submodule("network"), run.net.frozen)
+    policy.set_training_mode(False)
+    return policy
+
+
+def _add_critics(run: Run, objects: UserObjects, actor: nn.Module, task: Task, findings: Json) -> Policy:
+    from torch import nn
+
+    from slipstream.nets.buffers import Roles, assign_roles
+    from slipstream.nets.own.actor_critic import OwnActorCritic
+    from slipstream.nets.own.construction import initialize_again
+    from slipstream.nets.own.form import Form
+
+    found, critics = findings["critic"], describe_critics(run)
+    assert critics is not None
+    twins: list[nn.Module] = []
+    for number in range(critics.count // found["twins"]):
+        seed = derive_weights_seed(run) + 1 + number
+        twin = _make_module(run, objects, task, "critic", seed)
+        if twins and all(map(lambda one, other: one.equal(other), twin.parameters(), twins[0].parameters())):
+            initialize_again(twin, seed)
+        assign_roles(twin, Roles(**found["roles"]))
+        twins.append(twin)
+    network = nn.ModuleDict({"actor": actor, "critics": nn.ModuleList(twins)})
+    return OwnActorCritic(network, task, Form(**findings["form"]), found["layout"], run.net, critics)
 
 
 def _make_initial_weights(run: Run, objects: UserObjects, env: Description) -> Array:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from typing import cast
 
 import numpy as np
@@ -31,6 +32,7 @@ from slipstream.experience.replay_buffer.shared_steps import find_shared_steps
 from slipstream.experience.replay_buffer.transforms import Transform
 from slipstream.experience.rollout_queue import RolloutQueue, RolloutRing
 from slipstream.experience.schedules import SCHEDULES
+from slipstream.nets.distributions import Head, log_prob
 from slipstream.rollout import Environment, Rollout, RolloutTransform, Shapes, allocate_aligned, get_rollout_shapes
 from slipstream.store.parameters import Store
 
@@ -64,7 +66,8 @@ def describe_buffer_row(run: Run, env: Described, policy: AnyNetwork) -> tuple[S
 def get_inference_shapes(run: Run, env: Described, policy: AnyNetwork) -> Shapes:
     """Return the array shapes of a request to the inference server and of its response."""
     dtype = np.float32 if run.normalize_observations else env.dtype
-    return inference_client.get_mailbox_shapes(describe(env), run.columns * env.agents, policy.state_size, dtype)
+    rows, outputs = run.columns * env.agents, get_head(run, env, policy).parameters
+    return inference_client.get_mailbox_shapes(describe(env), rows, outputs, policy.state_size, dtype)
 
 
 def make_sink(run: Run, store: Store, env: Described, policy: AnyNetwork, actor: int) -> RolloutRing | Inserter:
@@ -140,6 +143,11 @@ def keeps_behaviour(run: Run) -> bool:
     return replays_rollouts(run) or needs_raw_observations(run)
 
 
+def has_probability_ratio(run: Run) -> bool:
+    """Whether the loss compares the policy's probabilities with those that it has had before."""
+    return run.traits.prepare is not None or keeps_behaviour(run)
+
+
 def replays_rollouts(run: Run) -> bool:
     """Whether each worker also learns from its stored rollouts."""
     return bool(vars(run.algo).get("replays")) and not run.processes.has_learner
@@ -156,6 +164,11 @@ def normalizes_late(run: Run) -> bool:
     return run.processes.is_scheduled or (run.processes.joint_batch and run.traits.prepare is not None)
 
 
+def get_head(run: Run, env: Described, network: AnyNetwork) -> Head:
+    """Return the distribution of the actions, which a network of the user's may bring."""
+    return cast(Head, vars(network)["head"]) if run.network else env.head
+
+
 def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment, number: int = 0) -> Collector:
     """Make one of a worker's collectors; `number` distinguishes them."""
     run, network, envs = context.run, policy.network, env.copies * env.agents
@@ -166,7 +179,8 @@ def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment,
         act = make_torch_forward(network, whole=True)[0]
     key = (context.index, context.incarnation, *((number,) if number else ()))
     deferred = run.has_replay or needs_raw_observations(run)  # the learner normalizes
-    sampler = make_sampler(run, network, env.head, envs)
+    head = get_head(run, env, network)
+    sampler = make_sampler(run, network, head, envs)
     selector = policy.exploration.selector(sampler, run.algo.rollout_steps, envs, deferred)
     collector = Collector(
         env,
@@ -185,7 +199,7 @@ def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment,
         spans=context.spans,
         numbers=context.numbers,
         warn=lambda text: context.log("warning", text),
-        log_prob=network.distribution.log_prob if isinstance(network, Compiled) else None,
+        log_prob=network.distribution.log_prob if isinstance(network, Compiled) else partial(log_prob, head),
     )
     if policy.lagrangian is not None:
         collector.objective = Penalties(policy.lagrangian, vars(env)["meter"], context.numbers, run.has_replay)

@@ -27,6 +27,7 @@ class RunParts:
         initial_checksum: of the weights with which the run began.
         program: the settings that the workers have taken from the user's program, and what identifies that.
         network: the findings about the user's network; see `nets.own.examination`.
+        noise: the pieces that training draws at random, and that are 0 in a delivered policy.
     """
 
     environment: Json
@@ -49,6 +50,7 @@ class RunParts:
     initial_checksum: int = 0
     program: Json = field(default_factory=dict)
     network: Json = field(default_factory=dict)
+    noise: list[str] = field(default_factory=list)
 
     @property
     def description(self) -> Description | None:
@@ -58,7 +60,7 @@ class RunParts:
     def to_dict(self) -> Json:
         """Return the values as they are stored, without those that the run does not have."""
         values = asdict(self)
-        for name in ("agents", "networks", "memory", "unused", "program", "network"):
+        for name in ("agents", "networks", "memory", "unused", "program", "network", "noise"):
             if not values[name]:
                 del values[name]
         return values

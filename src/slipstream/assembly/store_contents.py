@@ -24,7 +24,8 @@ from slipstream.assembly.forgetting import plan_forgetting
 from slipstream.assembly.hidden_matrices import warn_of_muon
 from slipstream.assembly.network import can_shard
 from slipstream.assembly.normalization import get_moment_sizes
-from slipstream.assembly.own_network import check_same_network, get_findings
+from slipstream.assembly.own_network import check_same_network, check_trainable, get_findings
+from slipstream.assembly.pipeline import has_probability_ratio
 from slipstream.assembly.policy_contents import WHOLE
 from slipstream.assembly.program_settings import describe_program_settings
 from slipstream.assembly.run_parts import RunParts
@@ -78,6 +79,7 @@ def plan_store(
             _keep_demonstrations(run, setup)
         forgetting = plan_forgetting(run, objects, description.describe(env), flat.pieces)
         parts = _describe_parts(run, setup, flat.network, traits)
+        parts.noise = [piece.name for piece in flat.list_changing_buffers()[1]]
         layout = builder.plan_layout(env, flat, traits, parts)
         parts.warnings += warn_of_muon(run, objects, description.describe(env), layout.matrices)
         return replace(layout, forgetting=forgetting), flat.weights, parts
@@ -173,6 +175,7 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
     )
     if run.network:
         parts.network = get_findings(run, setup.objects, described)
+        check_trainable(run, setup.objects, parts.network, has_probability_ratio(run))
         parts.warnings += parts.network["warnings"]
         if not any(piece.name == "log_std" for piece in setup.pieces) and run.net.log_std and env.head.deviations:
             parts.unused["net.log_std"] = "net.log_std changes nothing, as your network has its own standard deviation"

@@ -113,7 +113,8 @@ def name_own_code(objects: UserObjects) -> dict[str, str]:
     if objects.torso is None:
         return {}
     if isinstance(objects.torso, NetworkSource):
-        return {"network": objects.torso.name}
+        forward = objects.torso.forward
+        return {"network": objects.torso.name} | ({} if forward is None else {"forward": forward.name})
     path, defined = registrations.locate_definition(objects.torso)
     return {"own_torso": path or defined.partition(" of ")[0] + IN_PYTHON}
 

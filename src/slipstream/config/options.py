@@ -178,6 +178,9 @@ class Net:
         """Whether a small policy corrects the network that the other options describe."""
         return self.base
 
+    is_own_recurrent: bool = option(False, documented=False)
+    """Your Q-network has a state, so it learns from sequences."""
+
     @property
     def has_state(self) -> bool:
         """Whether the policy has a memory: a recurrent core, moving averages, or a window."""

@@ -34,6 +34,7 @@ from slipstream.config.user_objects import UserObjects as UserObjects
 EXTERNAL = "external"  # the `env` of a run whose experience comes from a program that owns its loop
 MAX_WORKERS = 1024  # far more than a machine has cores, so a larger number is a typing error
 
+HAS_OWN_NETWORK = requires("run.network", "is for a network of your own; give network")
 IS_FLAT = excludes("run.hierarchy.every", FLAT_AGENTS)
 NO_EVALUATIONS = "needs evaluations: set evaluate_every"
 EVALUATES = requires("run.evaluate_every", NO_EVALUATIONS)
@@ -142,7 +143,13 @@ class Run:
     whose weights do not fit the algorithm is cloned too."""
     network: str = option("")
     """Your whole network: `file.py:NAME`, or in Python an nn.Module, a Keras model, its class, or a function that makes
-    one. It returns the policy and the value, or Q-values for dqn."""
+    one. It returns the policy and the value, or Q-values for dqn. For sac, td3 and tqc it is
+    `actor=file.py:NAME,critic=file.py:NAME`, or in Python a dictionary with these two keys."""
+    network_kwargs: dict[str, Any] = option({}, needs=(HAS_OWN_NETWORK,), in_policy=True)
+    """Keyword arguments of the constructor of `network`; for an actor and a critic, under these two keys."""
+    forward: str = option("", needs=(HAS_OWN_NETWORK,))
+    """A function that takes your network and its inputs, and returns the outputs by name: `file.py:NAME`, or in Python
+    the function. It replaces the network's own `forward`; for sac, td3 and tqc, the actor's."""
     own_torso: str = option("", documented=False)
     """The name of what `torso=` was given, so that this configuration trains no other network."""
     base: str = option(
@@ -659,7 +666,11 @@ class Run:
     @property
     def chain(self) -> Chain | None:
         """The sequences that are sampled for a recurrent policy; None for a feed-forward one."""
-        return None if self.net.core == "none" else Chain(self.replay.sequence, self.replay.burn_in)
+        return (
+            None
+            if self.net.core == "none" and not self.net.is_own_recurrent
+            else Chain(self.replay.sequence, self.replay.burn_in)
+        )
 
     @property
     def unrepeatable(self) -> str:

@@ -19,7 +19,16 @@ QUOTED_NUMBER = re.compile(r" *-?(0|[1-9][0-9_]*)((\.[0-9]+)?[eE]\+?[0-9]+)? *")
 Json = dict[str, Any]  # plain values by name, as JSON and YAML hold them
 # These are mappings of the user's, not groups of options.
 METRICS_KEY = "episode_metrics"  # in the last `info` of an episode
-KWARGS = ("env_kwargs", "evaluate_env_kwargs", "scenarios", "metrics", "constraints", "tune", "robust")
+KWARGS = (
+    "env_kwargs",
+    "evaluate_env_kwargs",
+    "network_kwargs",
+    "scenarios",
+    "metrics",
+    "constraints",
+    "tune",
+    "robust",
+)
 TRUTH = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
 Value = TypeVar("Value")
 ALIASES = {  # other libraries' names that are accepted

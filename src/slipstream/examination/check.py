@@ -18,7 +18,8 @@ import numpy as np
 
 from slipstream.assembly import compute_path
 from slipstream.assembly.environment import build_request, get_description, make_environment
-from slipstream.assembly.own_network import get_findings
+from slipstream.assembly.own_network import check_trainable, get_findings
+from slipstream.assembly.pipeline import has_probability_ratio
 from slipstream.config.facts import Facts
 from slipstream.config.files import run_to_dict
 from slipstream.config.request import Request
@@ -191,6 +192,7 @@ def _check_network(run: Run, objects: UserObjects, outcome: EnvCheck) -> list[st
     try:
         env = get_description(run, objects)
         findings = get_findings(run, objects, env)
+        check_trainable(run, objects, findings, has_probability_ratio(run))
     except ConfigError as error:
         outcome.problems.append(Problem("error", str(error), "correct the network"))
         return []

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 from slipstream.assembly import compute_path
+from slipstream.assembly.environment import get_description
 from slipstream.assembly.fine_tuning import source
 from slipstream.assembly.fine_tuning.inheritance import inherit_options
 from slipstream.assembly.network_source import NetworkSource, choose_own_code
+from slipstream.assembly.own_network import get_findings
 from slipstream.assembly.user_objects import (
     capture_further_modules,
     collect_user_objects,
@@ -47,7 +50,7 @@ from slipstream.planning.checks import check_section
 from slipstream.planning.devices import MIN_IMAGE_FEATURES, choose_device
 from slipstream.planning.env_limits import WORKER_MIB
 from slipstream.planning.features import list_features
-from slipstream.planning.own_network import DEFAULT_ALGORITHM
+from slipstream.planning.own_network import choose_algorithm
 from slipstream.planning.plan import Plan
 from slipstream.planning.resolver import draft_run, is_derived, resolve, resolve_again
 from slipstream.processes.launcher import Launcher
@@ -59,7 +62,7 @@ DIFFERENCE_REMEDY = (
     "A worker imports the modules of the simulator and the controller afresh, so make this program's changes to them, "
     "such as a patched method or a private setting, in env_kwargs or in the constructor of either"
 )
-OWN_CODE = ("network", "own_torso")
+OWN_CODE = ("network", "forward", "own_torso")
 Examine = Callable[[Run, UserObjects], Facts]
 
 
@@ -72,9 +75,9 @@ def make_request(
 ) -> tuple[Request, UserObjects]:
     """Split the arguments of `train` into a request and the Python objects that no file can hold."""
     settings = dict(settings)
-    network = settings.pop("network", None)
+    network, forward = settings.pop("network", None), settings.pop("forward", None)
     request = read_request(env if isinstance(env, str) else None, settings, config, preset)
-    request, torso = _take_own_code(request, choose_own_code(torso, network))
+    request, torso = _take_own_code(request, choose_own_code(torso, network), forward)
     borrow = request.exclusive and request.stated.get("backend") != "process"
     kwargs = request.stated.get("env_kwargs", request.config.env_kwargs if request.config else None)
     objects = collect_user_objects(request.env if env is None else env, torso, kwargs, borrow)
@@ -86,26 +89,31 @@ def make_request(
 
 
 def _name_own_code(run: Run) -> Json:
-    return {"network": run.network, "own_torso": run.own_torso}
+    return {"network": run.network, "forward": run.forward, "own_torso": run.own_torso}
 
 
 def _take_own_code(
-    request: Request, given: Callable[..., object] | None
+    request: Request, given: Callable[..., object] | None, forward: object
 ) -> tuple[Request, Callable[..., object] | None]:
     """Take the network or the torso that a configuration names, unless the call gives one."""
     named = _name_own_code(request.config or Run()) | request.stated
     if given is None:
         given = choose_own_code(None, named.get("network")) or restore_torso(named.get("own_torso", ""))
+    if not (isinstance(given, NetworkSource) and given.forward):
+        forward = forward or named.get("forward")
+    given = choose_own_code(given, None, forward)
     request = replace(
         request,
         arguments={name: value for name, value in request.arguments.items() if name not in OWN_CODE},
         file={name: value for name, value in request.file.items() if name not in OWN_CODE},
-        config=request.config and replace(request.config, network="", own_torso=""),
+        config=request.config and replace(request.config, network="", forward="", own_torso=""),
     )
     if isinstance(torso := request.stated.get("net.torso"), str) and ".py:" in torso:
         request = request.with_arguments({"net.torso": make_name_absolute(torso)})
+    if isinstance(given, NetworkSource) and given.is_instance and request.stated.get("network_kwargs"):
+        raise ConfigError(f"network_kwargs: {given.title} is an instance, which is already constructed; give its class")
     if isinstance(given, NetworkSource) and request.config is None and "algorithm" not in request.stated:
-        request = request.with_arguments({"algorithm": DEFAULT_ALGORITHM})
+        request = request.with_arguments({"algorithm": choose_algorithm(given.name)})
     return request, given
 
 
@@ -159,8 +167,23 @@ def plan_run(
             facts = examine(_make_probe_run(request, access), objects)
         if facts.base is not None and facts.base.sample:
             objects = replace(objects, base_sample=ControllerSample(*facts.base.sample))
-    plan = resolve(request, access, facts, describe_machine())
+    plan = resolve(_note_recurrent_q_network(request, access, objects), access, facts, describe_machine())
     return _place_learner(plan, facts) if is_auto and facts else plan, objects
+
+
+def _note_recurrent_q_network(request: Request, access: Access, objects: UserObjects) -> Request:
+    """The plan of a replay buffer depends on whether the user's network has a state, so that is examined first."""
+    if not isinstance(objects.torso, NetworkSource) or request.config is not None:
+        return request
+    run = replace(draft_run(request, access), network=objects.torso.name)
+    if not (run.has_replay and run.traits.by_value):
+        return request
+    run = replace(run, normalize_observations=bool(request.stated.get("normalize_observations")), base="")
+    with suppress(ConfigError):  # the run's own examination reports it
+        form = get_findings(run, objects, get_description(run, objects))["form"]
+        if form["state"] or form["declared"]:
+            return request.with_arguments({"net.is_own_recurrent": True})
+    return request
 
 
 def _spare_bounded_plant(request: Request) -> Request:

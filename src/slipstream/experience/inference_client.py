@@ -19,9 +19,9 @@ from slipstream.store.messages import Tally
 from slipstream.store.parameters import Store
 
 
-def get_mailbox_shapes(env: Form, rows: int, state: int, dtype: Any) -> Shapes:
+def get_mailbox_shapes(env: Form, rows: int, outputs: int, state: int, dtype: Any) -> Shapes:
     """Return the shapes of a request (`obs`, `before`, `starts`) and of its response (`params`, `after`)."""
-    f, outputs = np.dtype(np.float32), env.head.parameters
+    f = np.dtype(np.float32)
     return {
         "obs": ((rows, *env.shape), np.dtype(dtype)),
         "before": ((rows, state), f),

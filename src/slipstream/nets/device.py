@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import warnings
-from copy import deepcopy
 
 import torch
 from torch import Tensor, nn
 
 from slipstream.errors import ConfigError, format_one_line
+from slipstream.nets.copies import copy_module
 from slipstream.nets.multi_policy import Network
 from slipstream.nets.policy import flatten_on_device
 
@@ -108,7 +108,7 @@ class DeviceCopy:
         first = next(home.parameters())
         assert first.grad is not None
         self.home, self.home_gradient = (p.new_empty(0).set_(p.untyped_storage()) for p in (first.data, first.grad))
-        self.network, self.version = deepcopy(home).to(device), -1
+        self.network, self.version = copy_module(home).to(device), -1
         _keep_recurrent_weights_in_place(self.network)
         self.weights, self.gradient = flatten_on_device(self.network, device)
         self.device = self.weights.device  # with its index

@@ -8,8 +8,8 @@ torch.
 from __future__ import annotations
 
 import itertools
-from dataclasses import dataclass
-from typing import Any, Literal
+from dataclasses import dataclass, field
+from typing import Any, Literal, Protocol
 
 import numpy as np
 
@@ -18,6 +18,16 @@ from slipstream.twins import compiled_twin
 
 MASKED = -1e9  # finite, so that masked rows give no NaN
 LOG_STD = -20.0, 2.0  # bounds of the log standard deviations that a network gives (Haarnoja et al. 2018)
+
+
+class Family(Protocol):
+    """A continuous distribution of the user's. Its parameters begin with the deterministic action."""
+
+    @property
+    def parameters(self) -> int: ...
+    def sample(self, params: Array, rng: np.random.Generator) -> Array: ...
+    def log_prob(self, params: Array, action: Array) -> Array: ...
+    def evaluate(self, params: Any, action: Any) -> tuple[Any, Any]: ...
 
 
 @dataclass(frozen=True)
@@ -30,11 +40,13 @@ class Head:
             (tanh of the output, then noise).
         sizes: the number of actions of each component; one 1 for each dimension of a Gaussian.
         numbers: of `mixed`, how many dimensions are Gaussian.
+        family: takes the place of a `gaussian`.
     """
 
     kind: Literal["categorical", "multi", "gaussian", "mixed", "squashed", "noisy"]
     sizes: tuple[int, ...]
     numbers: int = 0
+    family: Family | None = field(default=None, repr=False, compare=False)
 
     @property
     def outputs(self) -> int:
@@ -49,7 +61,7 @@ class Head:
     @property
     def parameters(self) -> int:
         """The total number of distribution parameters."""
-        return self.outputs + self.deviations
+        return self.outputs + self.deviations if self.family is None else self.family.parameters
 
     @property
     def action_shape(self) -> tuple[int, ...]:
@@ -93,6 +105,8 @@ def _split_mean_and_log_std(params: Array) -> tuple[Array, Array]:
 @compiled_twin("nets/kernels/distributions.py")
 def sample(head: Head, params: Array, rng: np.random.Generator, mask: Array | None = None) -> Array:
     """Sample actions `[B, ...]` from parameters `[B, P]` (Gumbel-max for discrete actions)."""
+    if head.family is not None:
+        return head.family.sample(params, rng)
     if head.kind in ("gaussian", "squashed", "noisy"):
         mean, log_std = _split_mean_and_log_std(params)
         noise = rng.standard_normal(mean.shape, dtype=np.float32)
@@ -111,6 +125,8 @@ def sample(head: Head, params: Array, rng: np.random.Generator, mask: Array | No
 
 def log_prob(head: Head, params: Array, action: Array, mask: Array | None = None) -> Array:
     """log pi(a|s), `[...]`, of raw samples from parameters `[..., P]`; masked choices have no probability."""
+    if head.family is not None:
+        return head.family.log_prob(params, action)
     if head.kind == "gaussian":
         mean, log_std = _split_mean_and_log_std(params)
         z = (action - mean) * np.exp(-log_std)
@@ -158,7 +174,7 @@ def by_action(grad: Array, action: Array, choices: int, dueling: bool) -> tuple[
 def compute_mode(head: Head, params: Array, mask: Array | None = None) -> Array:
     """The deterministic actions `[B, ...]`."""
     if head.kind in ("gaussian", "squashed", "noisy"):
-        mean = _split_mean_and_log_std(params)[0]
+        mean = params[..., : len(head.sizes)]
         return mean if head.kind == "gaussian" else np.tanh(mean)
     if head.kind == "mixed":
         (choices, numbers), (first, rest) = head.halves, head.cut(params, mask=mask)

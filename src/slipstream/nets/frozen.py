@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from torch import nn
 
 from slipstream.errors import unknown
+from slipstream.nets.buffers import ROLES, locate_tensor
 
 # These are attributes of modules, so that they follow a copy.
 STAYS_IN_EVAL_MODE = "_slipstream_stays_in_eval_mode"
@@ -62,9 +63,11 @@ def mark_fixed_modules(module: nn.Module, is_within_frozen: bool = False) -> Non
 
 
 def set_module_mode(module: nn.Module, is_training: bool) -> None:
-    """Call `train`, except on the modules that `mark_fixed_modules` has found."""
+    """Call `train`, except on the modules that `mark_fixed_modules` has found. Noisy layers always use their noise."""
     module.train(is_training)
     if is_training:
         for part in module.modules():
             if STAYS_IN_EVAL_MODE in vars(part):
                 part.eval()
+    for name in vars(module)[ROLES].noise if ROLES in vars(module) else ():
+        locate_tensor(module, name)[0].training = True

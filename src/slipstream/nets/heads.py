@@ -24,6 +24,8 @@ def log_prob_and_entropy(
         action: `[...]` for a single choice, else `[..., components]`; the raw sample, never a clipped one.
         mask: `[..., P]`, True where an action is allowed; masked ones have no probability and no entropy.
     """
+    if head.family is not None:
+        return head.family.evaluate(params, action)
     if head.kind == "gaussian":
         mean, log_std = params.chunk(2, -1)
         if action.shape != mean.shape:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import importlib
 import math
-from collections.abc import Callable
-from contextlib import nullcontext
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -18,14 +18,15 @@ from torch import Tensor, nn
 from slipstream.config.options import Net
 from slipstream.config.registry import import_file
 from slipstream.errors import ConfigError, nearest
-from slipstream.nets.buffers import freeze_buffers
+from slipstream.nets.buffers import list_weights
 from slipstream.nets.cores import LSTM, Attention
 from slipstream.nets.distributions import Head
-from slipstream.nets.frozen import mark_fixed_modules, set_module_mode
+from slipstream.nets.frozen import set_module_mode
 from slipstream.nets.images import Parts, is_large_image
 from slipstream.nets.novelty import Members, Novelty
 from slipstream.nets.pieces import GAINS, Piece, lay_out_parameters
 from slipstream.nets.tables import Tables
+from slipstream.nets.torso_state import prepare_torso
 from slipstream.nets.torsos.joined import Joined
 from slipstream.nets.torsos.kind import Inputs, Torso, list_torsos
 from slipstream.nets.torsos.module import TorsoModule
@@ -45,6 +46,7 @@ class Policy(nn.Module):
     """
 
     ties: Tensor | None
+    auxiliary_losses: list[Tensor] | None = None
 
     def __init__(
         self,
@@ -184,6 +186,15 @@ class Policy(nn.Module):
             return torso(flat)
         return torch.cat([torso(part) for part in torch.split(flat, IMAGES_PER_PASS)])
 
+    @contextmanager
+    def collect_auxiliary_losses(self) -> Iterator[list[Tensor]]:
+        """Collect the loss that a network of the user's returns with each call that has a gradient."""
+        self.auxiliary_losses = []
+        try:
+            yield self.auxiliary_losses
+        finally:
+            self.auxiliary_losses = None
+
     def networks(self, obs: object) -> list[Any]:
         """Group the columns of `obs [T, B, ...]` by network; this policy has only one."""
         return [slice(None)]
@@ -256,8 +267,7 @@ def make_torso(
         raise ConfigError(
             f"{option}: {name} must return an nn.Module with an attribute out_features; a whole network is for network="
         )
-    mark_fixed_modules(torso)
-    freeze_buffers(torso, shape, name, option)
+    prepare_torso(torso, shape, f"{option}: {name}")
     return torso
 
 
@@ -309,13 +319,13 @@ def initialize(policy: Policy, seed: int) -> None:
 
 def locate_parameters(policy: nn.Module) -> tuple[list[Piece], int]:
     """The place of each parameter, and the length of the flat vector."""
-    return lay_out_parameters((name, tuple(p.shape)) for name, p in policy.named_parameters())
+    return lay_out_parameters((name, tuple(p.shape)) for name, p in list_weights(policy))
 
 
 def list_weight_decay_spans(policy: nn.Module) -> tuple[tuple[int, int], ...]:
     """Spans of the flat vector for weight decay: the layers' weights, but none that are fixed or measure novelty."""
-    each = zip(locate_parameters(policy)[0], policy.parameters(), strict=True)
-    return tuple((piece.offset, piece.end) for piece, p in each if p.requires_grad and piece.decays)
+    each = zip(locate_parameters(policy)[0], list_weights(policy), strict=True)
+    return tuple((piece.offset, piece.end) for piece, (_, p) in each if p.requires_grad and piece.decays)
 
 
 def flatten(policy: nn.Module, locked: bool = False) -> tuple[NDArray[np.float32], NDArray[np.float32]]:
@@ -330,7 +340,7 @@ def flatten(policy: nn.Module, locked: bool = False) -> tuple[NDArray[np.float32
 
 def adopt(policy: nn.Module, weights: NDArray[np.float32]) -> None:
     """Make every parameter a view of these flat weights."""
-    for piece, p in zip(locate_parameters(policy)[0], policy.parameters(), strict=True):
+    for piece, (_, p) in zip(locate_parameters(policy)[0], list_weights(policy), strict=True):
         p.data = torch.from_numpy(piece.view_in(weights))
 
 
@@ -338,9 +348,10 @@ def flatten_on_device(policy: nn.Module, device: torch.device, locked: bool = Fa
     """Flatten a policy's parameters and gradients into vectors on a device."""
     places, size = locate_parameters(policy)
     weights, gradient = (torch.zeros(size, dtype=torch.float32, device=device, pin_memory=locked) for _ in range(2))
-    for piece, p in zip(places, policy.parameters(), strict=True):
+    for piece, (_, p) in zip(places, list_weights(policy), strict=True):
         span = slice(piece.offset, piece.offset + p.numel())
         weights[span] = p.detach().reshape(-1)
         p.data = weights[span].view(piece.shape)
-        p.grad = gradient[span].view(piece.shape)
+        if isinstance(p, nn.Parameter):
+            p.grad = gradient[span].view(piece.shape)
     return weights, gradient

@@ -9,20 +9,33 @@ from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 
-DEFAULT_ALGORITHM = "ppo"
+PAIR = "actor="  # begins the option `network` for an actor and a critic
 # These describe a built-in network.
 ARCHITECTURE = (
     *("torso", "centre", "hidden", "value_hidden", "tables", "row_hidden", "orthogonal", "activation"),
     *("relative_goals", "core", "core_size", "window", "heads", "critic"),
 )
-ADDED_HEADS = {"dueling": False, "quantiles": 0}
+ADDED_LAYERS = {"dueling": False, "quantiles": 0, "layer_norm": False}
 ADDED_NETWORKS = ("rnd", "ucb")
+
+
+def choose_algorithm(network: str) -> str:
+    """Return the default algorithm for a value of the option `network`."""
+    return "sac" if network.startswith(PAIR) else "ppo"
+
+
+def _list_added_layers(run: Run) -> Json:
+    """Return the options that add layers, with the values that turn them off. A critic returns its own quantiles."""
+    names = [
+        name for name in ADDED_LAYERS if name in vars(run.algo) and not (run.traits.critics and name == "quantiles")
+    ]
+    return {name: ADDED_LAYERS[name] for name in names}
 
 
 def drop_network_defaults(run: Run, stated: Json) -> Run:
     """Undo what a preset or a decision has chosen for a built-in network. The module gets raw observations."""
     net = {name: getattr(Net, name) for name in ARCHITECTURE if f"net.{name}" not in stated}
-    algo = {name: off for name, off in ADDED_HEADS.items() if name in vars(run.algo) and f"algo.{name}" not in stated}
+    algo = {name: off for name, off in _list_added_layers(run).items() if f"algo.{name}" not in stated}
     run = replace(run, net=replace(run.net, **net), algo=replace(run.algo, **algo))
     if run.explore in ADDED_NETWORKS and "explore" not in stated:
         run = replace(run, explore="none")
@@ -32,13 +45,24 @@ def drop_network_defaults(run: Run, stated: Json) -> Run:
 def check_own_network(run: Run) -> None:
     """Raise ConfigError for an option that would add to the user's network, or change its inputs."""
     traits = run.traits
-    if not traits.has_loss or traits.critics:
+    is_pair = run.network.startswith(PAIR)
+    if not traits.has_loss or (traits.critics and traits.critics(run.algo).support):
         raise ConfigError(
-            f"network: it is for a3c, a2c, ppo, impala, appo, dqn and nstep_q, not for {run.algorithm!r}. sac, td3, "
-            "tqc and xqc take your feature extractor as torso="
+            f"network: it is for a3c, a2c, ppo, impala, appo, dqn, nstep_q, sac, td3 and tqc, not for {run.algorithm!r}"
+            + ("; that takes your feature extractor as torso=" if traits.critics else "")
+        )
+    if traits.critics and not is_pair:
+        raise ConfigError(
+            f"network: {run.algorithm} needs an actor and a critic; give network={{'actor': ..., 'critic': ...}}, or "
+            "--network actor=FILE.py:NAME,critic=FILE.py:NAME"
+        )
+    if is_pair and not traits.critics:
+        raise ConfigError(
+            f"network: an actor and a critic of actions are for sac, td3 and tqc; {run.algorithm} takes one module, "
+            "which may hold both"
         )
     conflicts = {f"net.{name}": getattr(run.net, name) != getattr(Net, name) for name in ARCHITECTURE}
-    conflicts |= {f"algo.{name}": bool(vars(run.algo).get(name)) for name in ADDED_HEADS}
+    conflicts |= {f"algo.{name}": bool(vars(run.algo)[name]) for name in _list_added_layers(run)}
     conflicts |= {name: bool(getattr(run, name)) for name in ("base", "compile", "cloning_steps", "teacher")}
     conflicts |= {"explore": run.explore in ADDED_NETWORKS, "hierarchy.every": bool(run.hierarchy.every)}
     for name, is_set in conflicts.items():

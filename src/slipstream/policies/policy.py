@@ -90,6 +90,9 @@ class Policy:
         if loaded.arrays["weights"].shape != flat.weights.shape:
             raise ConfigError(f"{loaded.path}: its weights do not fit a network of {len(flat.weights):,} parameters")
         flat.weights[:] = loaded.arrays["weights"]
+        for piece in flat.pieces:
+            if piece.name in loaded.state.get("parts", {}).get("noise", ()):
+                piece.view_in(flat.weights)[...] = 0
         self.compiled, self.state_size = isinstance(flat.network, TorchFree), flat.network.state_size
         if not isinstance(flat.network, TorchFree):
             flat.network.eval()

@@ -16,6 +16,7 @@ from slipstream.assembly.tables import locate_raw_tables
 from slipstream.config.run import Run
 from slipstream.envs.core.spaces import Actions, Observations, make_observation_encoder
 from slipstream.envs.description import Description
+from slipstream.nets.copies import copy_module
 from slipstream.nets.distributions import Head
 from slipstream.nets.multi_policy import MultiPolicy
 from slipstream.nets.policy_file import Usage
@@ -79,7 +80,7 @@ def list_subjects(policy: TrainedPolicy) -> list[Subject]:
             return [_make_unprivileged_subject(policy, statistics)]
         return [
             Subject(
-                copy.deepcopy(policy.inner_module),
+                copy_module(policy.inner_module),
                 env.encoder,
                 env.decoder,
                 env.head,
@@ -99,7 +100,7 @@ def _remove_central_critic(network: Any) -> None:
 def _make_unprivileged_subject(policy: TrainedPolicy, statistics: tuple[Array, Array] | None) -> Subject:
     env = policy.description
     own = env.groups[0].own
-    network = copy.deepcopy(policy.inner_module)
+    network = copy_module(policy.inner_module)
     _remove_central_critic(network)
     network.shape = (own,)
     if statistics is not None:

@@ -98,6 +98,7 @@ class Layout:
         unit_columns: offset and shape `[critics, inputs, outputs]` of the weights whose columns have length 1.
         forgetting: how moments are merged, if they forget.
         matrices: the weights that Muon trains.
+        buffers: the spans of running statistics and noise, where a gradient holds their new values.
     """
 
     weights: int
@@ -124,6 +125,7 @@ class Layout:
     unit_columns: tuple[tuple[int, ...], ...] = ()
     forgetting: Forgetting | None = None
     matrices: tuple[HiddenMatrix, ...] = ()
+    buffers: tuple[tuple[int, int], ...] = ()
 
     @property
     def head_bytes(self) -> int:
@@ -201,7 +203,8 @@ def layout_from_dict(fields: Json) -> Layout:
     optimizer = tuple((name, n) for name, n in fields["optimizer"])
     tuples = ("uplink", "rollouts", "replay", "pieces", "networks")
     pairs: Json = {name: tuple(fields[name]) for name in tuples if name in fields}
-    spans: Json = {name: tuple(map(tuple, fields.get(name, ()))) for name in ("resting", "decaying", "unit_columns")}
+    of_spans = ("resting", "decaying", "unit_columns", "buffers")
+    spans: Json = {name: tuple(map(tuple, fields.get(name, ()))) for name in of_spans}
     spans["matrices"] = tuple(HiddenMatrix(*each) for each in fields.get("matrices", ()))
     if fields.get("forgetting"):
         pairs["forgetting"] = Forgetting.from_dict(fields["forgetting"])

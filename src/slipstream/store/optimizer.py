@@ -116,6 +116,7 @@ class SharedOptimizer:
         )
         self.size = store.layout.weights
         self.matrices = store.layout.matrices
+        self.buffers = [slice(*span) for span in store.layout.buffers]
         self.direction = np.zeros(self.size if self.matrices else 0, np.float32)
         self.states = {
             (id(slot), i): self._view_state(slot, i) for slot in store.slots for i in range(self.replicas or 1)
@@ -238,11 +239,17 @@ class SharedOptimizer:
         if self.replicas:
             self.meet(slot, used[0].worker)
         mean = self._average_gradients(gradients, shares, stale)
-        if self.max_norm is not None:
+        if self.max_norm is not None or self.buffers:
             mean = mean.copy() if mean is gradients[0] else mean
+        for span in self.buffers:
+            mean[span] = 0
+        if self.max_norm is not None:
             self._clip(mean, self.max_norm, len(used))
         direction = used[0].direction if mean is used[0].gradient else None
-        self.step(slot, mean, rate, used[0].worker if self.replicas else 0, direction)
+        replica = used[0].worker if self.replicas else 0
+        self.step(slot, mean, rate, replica, direction)
+        for span in self.buffers:  # one worker's values agree with each other, which a mean or a sum of changes may not
+            self.states[id(slot), replica].arrays[0][span] = used[0].gradient[span]
         if self.replicas:
             np.mean(slot.optimizer["replicas"].reshape(self.replicas, -1), 0, out=slot.weights)
         numbers[VERSION] = version + 1

@@ -257,7 +257,7 @@ def reopen_run(
     _require_run_directory(directory)
     secure_proof(directory)
     settings.pop("own_torso", None)
-    torso = choose_own_code(torso, settings.pop("network", None))
+    torso = choose_own_code(torso, settings.pop("network", None), settings.pop("forward", None))
     given = UserObjects()
     if "against" in settings:
         settings["against"], given = name_opponent(settings["against"], given)

@@ -135,7 +135,7 @@ def resume(
         on_checkpoint=on_checkpoint,
     )
     run = make_lasting(run)
-    torso = choose_own_code(torso, settings.pop("network", None))
+    torso = choose_own_code(torso, settings.pop("network", None), settings.pop("forward", None))
     pending = reopen_run(run, env, torso, read_request(None, settings).stated, Segments(show, launcher, called))
     return finish(pending, notify)
 

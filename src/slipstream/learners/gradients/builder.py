@@ -28,6 +28,7 @@ from slipstream.assembly.updates import (
 )
 from slipstream.config.run import Run
 from slipstream.config.values import Json
+from slipstream.errors import ConfigError
 from slipstream.experience import inference_client
 from slipstream.policies.kinds.network import NetworkKind
 from slipstream.policies.kinds.own_network import OwnNetworkKind
@@ -107,6 +108,7 @@ def _plan_layout(run: Run, env: Environment, flat: FlatNetwork, traits: Traits) 
         sums=count_exchanged_sums(run, len(network.beginnings)),
         unit_columns=_list_unit_columns(run, flat),
         matrices=list_hidden_matrices(run, flat),
+        buffers=_list_buffer_spans(run, flat),
     )
     if run.split.inference == "server":
         mailbox = inference_client.count_mailbox_bytes(get_inference_shapes(run, env, network))
@@ -118,6 +120,18 @@ def _plan_layout(run: Run, env: Environment, flat: FlatNetwork, traits: Traits) 
     if len(network.beginnings) > 1:
         layout = replace(layout, networks=network.beginnings)
     return layout
+
+
+def _list_buffer_spans(run: Run, flat: FlatNetwork) -> tuple[tuple[int, int], ...]:
+    """See `Layout.buffers`; raises ConfigError if the gradients that carry them are compressed."""
+    statistics, noise = flat.list_changing_buffers()
+    pieces = [*statistics, *noise]
+    if pieces and make_compressor(run, 0, 0, len(flat.weights)) is not None:
+        raise ConfigError(
+            f"compress: {run.compress!r} would distort the buffer {pieces[0].name}, whose new values travel with the "
+            "gradient; use none"
+        )
+    return tuple((piece.offset, piece.end) for piece in pieces)
 
 
 def _list_unit_columns(run: Run, flat: FlatNetwork) -> tuple[tuple[int, ...], ...]:

@@ -19,6 +19,14 @@ def is_keras_model(thing: object) -> bool:
     return keras is not None and isinstance(thing, keras.Model)
 
 
+def _constrain(variable: Any, parameter: Tensor) -> Tensor:
+    """Project a weight as Keras's optimizers do after each step; the gradient passes as if it had been stored so."""
+    if variable.constraint is None or not variable.trainable:
+        return parameter
+    projected: Tensor = variable.constraint(parameter.detach())
+    return projected + (parameter - parameter.detach())
+
+
 class _Uncopied:
     """Keras copies a model through its file format, which loses many a subclass and lambda."""
 
@@ -44,6 +52,7 @@ class KerasModule(nn.Module):
                 "imported"
             )
         self.kept = _Uncopied(model)
+        self.penalties: list[Tensor] = []  # of the last call with a gradient
         if not self.kept.model.built:
             with suppress(Exception):  # the probe reports it
                 model(torch.zeros(2, *shape))
@@ -53,7 +62,8 @@ class KerasModule(nn.Module):
 
     def get_weights(self) -> list[Array]:
         """Return the weights as `set_weights` of the model takes them."""
-        return [parameter.detach().cpu().numpy().copy() for parameter in self.parameters()]
+        pairs = zip(self.kept.model.weights, self.parameters(), strict=True)
+        return [_constrain(variable, parameter).detach().cpu().numpy().copy() for variable, parameter in pairs]
 
     @property
     def state_sizes(self) -> list[int]:
@@ -63,19 +73,21 @@ class KerasModule(nn.Module):
         return []
 
     def forward(self, obs: object, *state: Tensor) -> Any:
-        """Call the model; raise ConfigError if that changes one of its weights."""
+        """Call the model with its constraints met, and keep its running statistics and its regularizers' losses."""
         keras, model = sys.modules["keras"], self.kept.model
-        weights = list(zip(model.weights, self.parameters(), strict=True))
-        seeds = self._draw_seeds() if self.training else []
-        with keras.device(str(weights[0][1].device)), keras.StatelessScope([*weights, *seeds]) as scope:
-            before = [scope.get_current_value(variable) for variable, _ in weights]
-            outputs = model([obs, *state] if state else obs, training=self.training)
-        for (variable, _), value in zip(weights, before, strict=True):
-            if scope.get_current_value(variable) is not value:
-                raise ConfigError(
-                    f"network: training changes {variable.path} (running statistics, as in BatchNormalization), which "
-                    "workers do not share; use LayerNormalization, or set that layer's trainable to False"
-                )
+        pairs = list(zip(model.weights, self.parameters(), strict=True))
+        with keras.device(str(pairs[0][1].device)):
+            used = [_constrain(variable, parameter) for variable, parameter in pairs]
+            values = [*zip(model.weights, used, strict=True), *(self._draw_seeds() if self.training else [])]
+            with keras.StatelessScope(values, collect_losses=True) as scope:
+                before = [scope.get_current_value(variable) for variable in model.weights]
+                outputs = model([obs, *state] if state else obs, training=self.training)
+                self.penalties = list(model.losses)
+        for (variable, parameter), old, constrained in zip(pairs, before, used, strict=True):
+            if (new := scope.get_current_value(variable)) is not old:
+                parameter.data.copy_(new.detach())
+            if constrained is not parameter:  # this keeps the stored weights near those that are used
+                self.penalties.append((parameter - constrained.detach()).square().sum())
         return outputs
 
     def _draw_seeds(self) -> list[tuple[Any, Tensor]]:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Any
 
 from gymnasium import spaces
 
@@ -21,6 +23,8 @@ class Task:
         is_normalized: running statistics have standardized it.
         by_value: the algorithm learns Q-values.
         middle, stretch: a continuous action in the environment's units is middle + stretch * raw.
+        forward: the option of that name, which takes the module and its inputs.
+        ignores_bounds: drawn bytes may lie outside the observation space.
     """
 
     observation_space: spaces.Space[object]
@@ -32,11 +36,28 @@ class Task:
     by_value: bool
     middle: Array
     stretch: Array
+    forward: Callable[..., Any] | None = None
+    ignores_bounds: bool = False
+
+    @property
+    def has_critics(self) -> bool:
+        """Whether the module is the actor beside Q-networks of actions."""
+        return self.head.kind in ("squashed", "noisy")
+
+    @property
+    def needs_value(self) -> bool:
+        """Whether the module returns a value."""
+        return not (self.by_value or self.has_critics)
+
+    @property
+    def width(self) -> int:
+        """The number of logits, Q-values or continuous actions."""
+        return sum(self.head.sizes)
 
     @property
     def is_continuous(self) -> bool:
-        """Whether the policy is a Gaussian."""
-        return self.head.kind == "gaussian"
+        """Whether the actions are."""
+        return self.head.kind == "gaussian" or self.has_critics
 
     @property
     def key(self) -> str:

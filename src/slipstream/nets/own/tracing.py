@@ -14,13 +14,18 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 from torch.overrides import TorchFunctionMode
+from torch.utils._pytree import tree_leaves
 
+from slipstream.nets.buffers import list_weights
+from slipstream.nets.copies import list_hooks
 from slipstream.nets.own import inputs
-from slipstream.nets.own.form import DISTRIBUTION, MEANS, list_outputs, make_arguments
-from slipstream.nets.own.outputs import ROWS, read_gaussian
+from slipstream.nets.own.checks import are_close
+from slipstream.nets.own.draws import ROWS, draw_observations, draw_state
+from slipstream.nets.own.form import DISTRIBUTION, call_module
+from slipstream.nets.own.keras_model import KerasModule
+from slipstream.nets.own.parameters import read_gaussian, unwrap_distribution
 from slipstream.nets.own.plan import CONVOLUTION, LINEAR, LSTM, Plan, Step
-from slipstream.nets.own.policy import OwnPolicy, skip_validation
-from slipstream.nets.own.probe import are_close, draw_observations, draw_state
+from slipstream.nets.own.policy import OwnPolicy
 
 SHAPING = "view reshape flatten squeeze unsqueeze contiguous permute transpose t float to as_tensor clone getitem get"
 OF_DISTRIBUTIONS = "softmax log_softmax logsumexp sub sum div exp expand expand_as broadcast_tensors"
@@ -56,8 +61,8 @@ class Tracer(TorchFunctionMode):
     ) -> Any:
         result = func(*args, **(kwargs or {}))
         name = getattr(func, "__name__", "").strip("_")
-        given = [each for each in list_outputs([args, kwargs]) if isinstance(each, Tensor)]
-        made = [each for each in list_outputs(result) if isinstance(each, Tensor)]
+        given = [each for each in tree_leaves([args, kwargs]) if isinstance(each, Tensor)]
+        made = [each for each in tree_leaves(result) if isinstance(each, Tensor)]
         if not given or not (made or name in READING_VALUES):
             return result
         chain = max(map(self.get_chain, given), key=len)
@@ -113,7 +118,7 @@ def _read_stride(args: Any, kwargs: Mapping[str, Any]) -> int:
     """Return the stride of a plain convolution with square windows, or else 0."""
     values = {"stride": 1, "padding": 0, "dilation": 1, "groups": 1}
     values |= dict(zip(values, args[3:], strict=False)) | {name: kwargs[name] for name in values if name in kwargs}
-    stride, padding, dilation, groups = (set(list_outputs(each)) for each in values.values())
+    stride, padding, dilation, groups = (set(tree_leaves(each)) for each in values.values())
     is_plain = padding <= {0, "valid"} and dilation == groups == {1} and args[1].shape[2] == args[1].shape[3]
     return int(stride.pop()) if is_plain and len(stride) == 1 else 0
 
@@ -121,13 +126,30 @@ def _read_stride(args: Any, kwargs: Mapping[str, Any]) -> int:
 def trace_module(policy: OwnPolicy) -> tuple[Tracer, list[Any]]:
     """Call the module on drawn observations, and return its outputs too."""
     tracer = Tracer(policy)
-    arguments = make_arguments(
-        policy.form, policy.task, draw_observations(policy.task, ROWS), draw_state(policy.form, ROWS)
-    )
-    with ExitStack() as hooks, skip_validation(), torch.no_grad():
+    obs, state = draw_observations(policy.task, ROWS), draw_state(policy.network, policy.form, ROWS)
+    with ExitStack() as hooks, torch.no_grad():
         tracer.watch_layers(policy.network, hooks)
-        with tracer:
-            return tracer, list_outputs(policy.network(*arguments))
+        return tracer, call_module(policy.network, policy.form, policy.task, obs, state, around=tracer)
+
+
+def _find_uncovered_use(policy: OwnPolicy) -> str:
+    """Name what the kernels would leave out, although they might compute the same outputs."""
+    form, network = policy.form, policy.network
+    uses = {
+        f"observations {form.layout}": form.layout not in (inputs.AS_IT_IS, inputs.FLAT, inputs.CHANNELS_FIRST),
+        "a network that takes no batch": form.rows,
+        "the state of initial_state": form.declared,
+        "an auxiliary loss": form.loss is not None or (isinstance(network, KerasModule) and network.penalties),
+        "noisy layers": form.noise,
+        "this distribution": form.is_any_distribution or form.policies > 1,
+    }
+    for name, tensor in list_weights(network):
+        uses[f"the frozen parameter or buffer {name}"] = not tensor.requires_grad
+        uses[f"the hook of {name}"] = list_hooks(tensor)
+    for name, layer in network.named_modules():
+        hooks = layer._forward_hooks or layer._forward_pre_hooks or layer._backward_hooks
+        uses[f"the hook of {name or 'the network'}"] = hooks
+    return next((name for name, is_used in uses.items() if is_used), "")
 
 
 def make_plan(policy: OwnPolicy, tracer: Tracer, outputs: list[Any]) -> Plan:
@@ -137,15 +159,11 @@ def make_plan(policy: OwnPolicy, tracer: Tracer, outputs: list[Any]) -> Plan:
         Uncovered: names what the kernels lack.
     """
     form, task = policy.form, policy.task
-    if tracer.uncovered:
-        raise Uncovered(tracer.uncovered)
-    if form.layout not in (inputs.AS_IT_IS, inputs.FLAT, inputs.CHANNELS_FIRST):
-        raise Uncovered(f"observations {form.layout}")
-    if frozen := [name for name, each in policy.network.named_parameters() if not each.requires_grad]:
-        raise Uncovered(f"the frozen parameter {frozen[0]}")
+    if uncovered := tracer.uncovered or _find_uncovered_use(policy):
+        raise Uncovered(uncovered)
     output = outputs[form.policy]
     if form.meaning == DISTRIBUTION:
-        output = read_gaussian(output)[0] if task.is_continuous else output._param
+        output = read_gaussian(output)[0] if task.is_continuous else vars(unwrap_distribution(output)).get("_param")
     of_policy = list(tracer.get_chain(output))
     of_value = None if form.value is None else list(tracer.get_chain(outputs[form.value]))
     shared = []
@@ -160,17 +178,13 @@ def make_plan(policy: OwnPolicy, tracer: Tracer, outputs: list[Any]) -> Plan:
         shared,
         of_policy,
         of_value,
-        _name_log_std(policy, outputs[form.policy]) if task.is_continuous else "",
+        _name_log_std(policy, outputs) if task.is_continuous else "",
     )
 
 
-def _name_log_std(policy: OwnPolicy, output: Any) -> str:
+def _name_log_std(policy: OwnPolicy, outputs: list[Any]) -> str:
     width = policy.head.outputs
-    used: Tensor
-    if policy.form.meaning == MEANS:
-        used = policy.network.get_parameter(policy.form.log_std) if policy.log_std is None else policy.log_std
-    else:
-        used = read_gaussian(output)[1].reshape(-1, width)[0].log()
+    used = policy.read_log_std(outputs)[0]
     for name, parameter in policy.named_parameters():
         if parameter.numel() == width and are_close(parameter.detach(), used.detach()):
             return name

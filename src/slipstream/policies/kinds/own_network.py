@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from slipstream.assembly import compute_path, own_network
-from slipstream.assembly.flat_network import FlatNetwork, Traits
+from slipstream.assembly.flat_network import FlatNetwork, TorchFree, Traits
 from slipstream.assembly.network import flatten_module
 from slipstream.assembly.network_source import IN_PYTHON
 from slipstream.assembly.policy_kind import PolicyKind
@@ -40,7 +40,10 @@ class OwnNetworkKind(PolicyKind):
         if isinstance(network, TracedPolicy):
             flat.weights[:] = network.make_initial_weights()
         else:
-            trained = [parameter.requires_grad for parameter in network.parameters()]  # type: ignore[union-attr, call-arg]
+            from slipstream.nets.buffers import list_weights
+
+            assert not isinstance(network, TorchFree)
+            trained = [tensor.requires_grad for _, tensor in list_weights(network)]
         pieces = (piece for piece, is_trained in zip(flat.pieces, trained, strict=True) if is_trained)
         decaying = tuple((piece.offset, piece.end) for piece in pieces if len(piece.shape) > 1 and piece.shape[0] > 1)
         return Traits(mlp=False, images=False, decaying=decaying)

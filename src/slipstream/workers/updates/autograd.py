@@ -11,11 +11,13 @@ import numpy as np
 import torch
 
 from slipstream.algos._tensor_loss import TensorLoss
+from slipstream.assembly.pipeline import has_probability_ratio
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError
 from slipstream.exploration.interface import Predictor
 from slipstream.nets.actor_critic import ActorCritic
+from slipstream.nets.buffers import gather_roles
 from slipstream.nets.device import DeviceCopy, check_views, find_device
 from slipstream.nets.frozen import is_frozen
 from slipstream.nets.multi_policy import MultiPolicy, Network
@@ -24,6 +26,13 @@ from slipstream.nets.tensors import Tensors, Terms, convert_to_tensors
 from slipstream.nets.torch_defaults import GENERATOR
 from slipstream.nets.transfers import CPU, download, read_terms
 from slipstream.rollout import Array, Batch
+
+
+def _may_learn_in_training_mode(run: Run, network: Network) -> bool:
+    """A policy must give the probabilities with which it has acted. Dropout may change them, but not in a ratio."""
+    if run.traits.by_value or run.traits.critics:
+        return True
+    return not (has_probability_ratio(run) or gather_roles(network).is_updated_by_calls)
 
 
 class Backward:
@@ -57,6 +66,7 @@ class Backward:
         first = self.networks[0]
         self.team = first if isinstance(first, MultiPolicy) and isinstance(first.each[0], ActorCritic) else None
         self.own_torsos = [p for p in (first.each if isinstance(first, MultiPolicy) else [first]) if p.own_torso]
+        self.learns_in_training_mode = _may_learn_in_training_mode(run, first)
         self.each: list[Sequence[Network]] = [self.networks]
         if self.team is not None:
             members = [n.each for n in self.networks if isinstance(n, MultiPolicy)]
@@ -72,16 +82,17 @@ class Backward:
         return cast(Predictor, self.networks[0].novelty)
 
     def training_mode(self, *key: int) -> AbstractContextManager[None]:
-        """Keep a user's torso in `train()` mode while a gradient is computed; `key` seeds its dropout."""
-        return self._use_training_mode(key) if self.own_torsos else nullcontext()
+        """Keep a user's module in the mode of learning while a gradient is computed; `key` seeds its dropout."""
+        return self.set_mode(key, self.learns_in_training_mode) if self.own_torsos else nullcontext()
 
     @contextmanager
-    def _use_training_mode(self, key: tuple[int, ...]) -> Iterator[None]:
+    def set_mode(self, key: tuple[int, ...], is_training: bool) -> Iterator[None]:
+        """Seed torch's generator by `key`, and put a user's module into this mode for a while."""
         with GENERATOR, torch.random.fork_rng(devices=[]):
             torch.default_generator.manual_seed(int(np.random.SeedSequence([self.run.seed, *key]).generate_state(1)[0]))
             try:
                 for policy in self.own_torsos:
-                    policy.set_training_mode(True)
+                    policy.set_training_mode(is_training)
                 yield
             finally:
                 for policy in self.own_torsos:
@@ -138,8 +149,13 @@ class Backward:
         compute_loss, experience = algorithm.loss, batch
         if isinstance(compute_loss, TensorLoss):
             compute_loss, experience = compute_loss.function, convert_to_tensors(batch, self.device)
-        with torch.enable_grad():  # a simulator in torch may have turned it off
+        collecting = self.own_torsos[0].collect_auxiliary_losses() if run.network else nullcontext([])
+        with torch.enable_grad(), collecting as added:  # a simulator in torch may have turned gradients off
             loss, terms = compute_loss(run.algo, net, experience, steps, run.total_steps, *target)
+            if added:
+                auxiliary = torch.stack(added).mean()
+                terms = {**terms, "auxiliary_loss": auxiliary.detach()}
+                loss = loss + auxiliary
         loss.backward()
         if self.own_torsos:
             for network in self.networks:

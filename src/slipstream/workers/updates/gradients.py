@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from contextlib import nullcontext
 from dataclasses import replace
 from time import perf_counter
 from typing import TYPE_CHECKING, cast
@@ -36,6 +37,8 @@ from slipstream.workers.updates.shards import ShardedBackward
 
 if TYPE_CHECKING:
     from slipstream.nets.multi_policy import Network
+    from slipstream.workers.updates.autograd import Backward
+    from slipstream.workers.updates.buffers import BufferUpdates
 
 NO_MOMENTS = np.zeros(0)
 
@@ -80,6 +83,11 @@ class Gradients:
         self.settings = UpdateSettings.from_run(run)
         self.transforms = make_rollout_transforms(run, env, policy.normalizer)
         self.learning = make_backward(context, policy)
+        self.buffers: BufferUpdates | None = None
+        if any(policy.flat.list_changing_buffers()):
+            from slipstream.workers.updates import buffers  # imports torch
+
+            self.buffers = buffers.BufferUpdates(cast("Backward", self.learning), policy.flat.weights)
         self.compressor = make_compressor(run, context.index, context.incarnation, len(policy.gradient))
         self.directions: DirectionFinder | None = None
         if run.algo.optimizer == "muon" and is_lock_contended(run):
@@ -278,7 +286,8 @@ class Gradients:
         if not rows:
             return True  # nothing but resets: a gradient of 0
         key = self.context.index, snapshot.version
-        terms = self.learning.compute_gradient(self.batch, snapshot.steps, self.add_auxiliary_gradient, key)
+        with self.buffers.update_for_store(key, self.left <= 1) if self.buffers else nullcontext():
+            terms = self.learning.compute_gradient(self.batch, snapshot.steps, self.add_auxiliary_gradient, key)
         for hook in self.hooks:
             if hook.active:
                 terms |= hook.adjust()
@@ -290,6 +299,8 @@ class Gradients:
             return False
         if not self.settings.joint:
             self._clip()
+        if self.buffers is not None:
+            self.buffers.add_to_gradient(gradient)
         self.record_terms(terms)
         self._watch_divergence(rows, terms)
         return True

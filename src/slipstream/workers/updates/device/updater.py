@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from time import perf_counter
 from typing import cast
@@ -158,7 +159,11 @@ class DeviceUpdater:
     def _enqueue_update(self, batch: object, learning_rate: float) -> Terms:
         optimizer, group = self.optimizer, self.group
         optimizer.gradient.zero_()
-        with self.backward.training_mode(self.context.index, optimizer.version):
+        key, buffers = (self.context.index, optimizer.version), self.gradients.buffers
+        with (
+            buffers.update_in_place(key, self.gradients.left <= 1) if buffers else nullcontext(),
+            self.backward.training_mode(*key),
+        ):
             terms = self.backward.accumulate_gradient(batch, self.policy.snapshot.steps)
             terms |= self.gradients.add_auxiliary_gradient()
         if self.policy.trainable < len(optimizer.gradient):

@@ -1,0 +1,95 @@
+"""Finds why a module of the user's would not be trained whole. A stored policy with such a module still acts."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+
+from slipstream.config.values import Json
+from slipstream.nets.buffers import gather_roles, list_weights, undo_changes
+from slipstream.nets.own.checks import are_close, copy_numbers, list_attributes, name_differences, use_mode
+from slipstream.nets.own.draws import draw_tensor
+
+UNREACHED = "gets no gradient, so it would not be trained. Use it, or call requires_grad_(False) on it"
+ONLY_IN_TRAINING = (
+    "acts only in train() mode, which would enter the probability ratios of this algorithm; use a3c or dqn"
+)
+
+
+def list_untrained_parameters(network: nn.Module, compute: Callable[[], Tensor]) -> Json:
+    """Say why each such parameter would not be trained: in any mode, and in `eval()` mode alone.
+
+    `compute` returns all that a loss may read of `network`.
+    """
+    trained = {name: each for name, each in network.named_parameters() if each.requires_grad}
+    with use_mode(network, is_training=False):
+        acting = _list_gradients(trained, compute)
+    with use_mode(network, is_training=True):
+        learning = _list_gradients(trained, compute)
+    untrained = {name: UNREACHED for name in trained if acting[name] is learning[name] is None}
+    in_eval_mode = {name: ONLY_IN_TRAINING for name in trained if acting[name] is None and learning[name] is not None}
+    zero = {name: trained[name] for name, gradient in learning.items() if gradient is not None and not gradient.any()}
+    return {"always": untrained | _blame_zero_buffers(network, zero, compute), "in_eval_mode": in_eval_mode}
+
+
+def _list_gradients(parameters: dict[str, nn.Parameter], compute: Callable[[], Tensor]) -> dict[str, Tensor | None]:
+    with torch.enable_grad():
+        outputs = compute()
+        if not (outputs.requires_grad and parameters):
+            return dict.fromkeys(parameters)
+        factors = torch.from_numpy(np.random.default_rng(3).standard_normal(outputs.shape, np.float32))
+        gradients = torch.autograd.grad(outputs, list(parameters.values()), factors, allow_unused=True)
+    return dict(zip(parameters, gradients, strict=True))
+
+
+def _blame_zero_buffers(network: nn.Module, zero: dict[str, nn.Parameter], compute: Callable[[], Tensor]) -> Json:
+    """A gradient of 0 may be chance, unless it is due to a buffer of zeros that nothing will change."""
+    roles = gather_roles(network)
+    reasons = {}
+    for name, buffer in network.named_buffers() if zero else ():
+        if buffer.is_floating_point() and not buffer.any() and name not in (*roles.statistics, *roles.noise):
+            with use_mode(network, is_training=True):
+                buffer.copy_(draw_tensor(network, buffer, np.random.default_rng(5)))
+                gradients = _list_gradients(zero, compute)
+            reason = (
+                f"gets no gradient while the buffer {name} is 0. If that is noise, draw it in a method reset_noise()"
+            )
+            reasons |= {each: reason for each, gradient in gradients.items() if gradient is not None and gradient.any()}
+    return reasons
+
+
+def find_outside_weights(
+    module: nn.Module, compute: Callable[[nn.Module], Tensor], remake: Callable[[], nn.Module]
+) -> str:
+    """Say what affects the outputs and would be lost with the `state_dict`; `remake` constructs with another seed."""
+    known = {id(each) for each in (*module.modules(), *module.parameters())}
+    outside = {name: value for name, value in list_attributes(module).items() if id(value) not in known}
+    expected = compute(module)
+    for name, value in outside.items():
+        tensors = list(value.parameters()) if isinstance(value, nn.Module) else [value]
+        own = [each for each in tensors if isinstance(each, nn.Parameter) and id(each) not in known]
+        if own and not are_close(_compute_with_changes(own, lambda: compute(module)), expected):
+            return (
+                f"{name} is not registered, so it would be neither trained nor saved. Keep layers in an nn.ModuleList "
+                "or nn.ModuleDict, and parameters in an nn.ParameterList"
+            )
+    if not any(isinstance(value, Tensor | np.ndarray) for value in outside.values()):
+        return ""
+    other = remake()
+    with torch.no_grad():
+        for (_, theirs), (_, ours) in zip(list_weights(other), list_weights(module), strict=True):
+            theirs.copy_(ours)
+    if are_close(compute(other), expected):
+        return ""
+    names = name_differences(copy_numbers(module), copy_numbers(other)) or "something"
+    return f"{names} is drawn anew by each construction, and the state_dict lacks it. Keep it with register_buffer"
+
+
+def _compute_with_changes(parameters: list[nn.Parameter], compute: Callable[[], Tensor]) -> Tensor:
+    with undo_changes(nn.ParameterList(parameters)), torch.no_grad():
+        for parameter in parameters:
+            parameter += 0.5 * torch.randn_like(parameter)
+        return compute()

@@ -1,0 +1,85 @@
+"""Updates the running statistics and the noise of a user's network with each gradient.
+
+The new values travel in their places of the gradient vector, and the optimizer copies them; see `Layout.buffers`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+from slipstream.nets.buffer_roles import watch_inputs
+from slipstream.nets.buffers import gather_roles, keep_in_place
+from slipstream.nets.policy import Policy, locate_parameters
+from slipstream.rollout import Array
+from slipstream.workers.updates.autograd import Backward
+
+
+class BufferUpdates:
+    """Acts on the network that learns, which may be on a device."""
+
+    def __init__(self, backward: Backward, weights: Array) -> None:
+        """`weights` are those of the host's network."""
+        self.backward = backward
+        self.network = backward.networks[0]
+        self.roles = gather_roles(self.network)
+        self.names = [*self.roles.statistics, *self.roles.noise]
+        pieces = [piece for piece in locate_parameters(self.network)[0] if piece.name in self.names]
+        self.spans = [slice(piece.offset, piece.end) for piece in pieces]
+        self.weights = weights
+        self.values: list[Array] = []
+
+    @contextmanager
+    def update_in_place(self, key: tuple[int, ...], is_last: bool) -> Iterator[None]:
+        """Enclose one gradient. Noise is drawn after the last one of a batch, so that it enters no ratio."""
+        calls: dict[nn.Module, tuple[Any, ...]] = {}
+        with keep_in_place(self.network, self.names):
+            with ExitStack() as hooks:
+                inputs = hooks.enter_context(watch_inputs(self.network, list(self.roles.updates)))
+                for policy in self.backward.own_torsos:
+                    hooks.enter_context(policy.register_forward_pre_hook(calls.__setitem__))
+                yield
+            with self.backward.set_mode((*key, 1), is_training=True), torch.no_grad():
+                self._update_statistics(calls, inputs)
+                for path, method in self.roles.redraws.items() if is_last else ():
+                    getattr(self.network.get_submodule(path), method)()
+
+    def _update_statistics(self, calls: dict[nn.Module, tuple[Any, ...]], inputs: dict[str, Tensor]) -> None:
+        if self.roles.is_updated_by_calls and not self.backward.learns_in_training_mode:
+            for policy, arguments in calls.items():
+                assert isinstance(policy, Policy)
+                _repeat_call(policy, *arguments[:3])
+        observed = [obs.flatten(0, 1).float() for obs, *_ in calls.values()]
+        for path, method in self.roles.updates.items():
+            for given in [inputs[path]] if path in inputs else observed[:1]:
+                getattr(self.network.get_submodule(path), method)(given)
+
+    @contextmanager
+    def update_for_store(self, key: tuple[int, ...], is_last: bool) -> Iterator[None]:
+        """Keep the new values for `add_to_gradient`. The weights stay those of the version that was pulled."""
+        before = [self.weights[span].copy() for span in self.spans]
+        with self.update_in_place(key, is_last):
+            yield
+        learned = self.backward.twins[0].weights if self.backward.twins else torch.from_numpy(self.weights)
+        self.values = [learned[span].cpu().numpy().copy() for span in self.spans]
+        for span, values in zip(self.spans, before, strict=True):
+            self.weights[span] = values
+
+    def add_to_gradient(self, gradient: Array) -> None:
+        """Write the new values into a gradient that has been clipped."""
+        for span, values in zip(self.spans, self.values, strict=True):
+            gradient[span] = values
+
+
+def _repeat_call(policy: Policy, obs: Tensor, state: Tensor, starts: Tensor) -> None:
+    """BatchNorm needs two rows, so the timesteps of a single environment become rows."""
+    if obs.shape[1] == 1:
+        obs = obs.transpose(0, 1)
+        state = state.expand(obs.shape[1], -1)
+        starts = starts.transpose(0, 1)
+    if obs.shape[1] > 1:
+        policy(obs, state, starts, carry=False)
