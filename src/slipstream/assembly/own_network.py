@@ -104,7 +104,7 @@ def _join_kwargs(run: Run, objects: UserObjects, factory: object, role: str) -> 
                 "as network=, or a functools.partial of its class with that argument"
             )
         kwargs[name] = objects.arguments[value.key] if isinstance(value, External) else value
-    own = kwargs.pop(role, {})
+    own: Json = kwargs.pop(role, {})
     return kwargs | own
 
 

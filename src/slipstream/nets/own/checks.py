@@ -139,7 +139,7 @@ def check_mask(module: nn.Module, form: Form, task: Task) -> str:
             outputs = [output for _, output in call_named(module, form, task, obs, state, given)]
             numbers = read_logits(outputs[form.policy : form.policy + form.policies], form.meaning, task)
             if not task.by_value:
-                parts = numbers.masked_fill(~mask, -torch.inf).split(list(task.head.sizes), 1)
+                parts = torch.split(numbers.masked_fill(~mask, -torch.inf), list(task.head.sizes), 1)
                 numbers = torch.cat([part.softmax(1) for part in parts], 1)
             results.append([numbers[mask], *([] if form.value is None else [outputs[form.value]])])
     if all(map(are_close, *results)):

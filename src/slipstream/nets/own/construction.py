@@ -123,7 +123,7 @@ def make_module(
 
 def _copy_module(original: nn.Module, task: Task) -> nn.Module:
     """Of what `torch.compile` has wrapped, the module inside is trained."""
-    module = copy_module(vars(original)["_modules"].get("_orig_mod", original)).cpu().float()
+    module: nn.Module = copy_module(vars(original)["_modules"].get("_orig_mod", original)).cpu().float()
     if any(isinstance(each, nn.UninitializedParameter) for each in module.parameters()):
         with suppress(Exception), torch.no_grad():  # a lazy layer takes its size from its first input
             module(torch.zeros(2, *task.shape))

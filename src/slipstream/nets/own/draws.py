@@ -89,7 +89,7 @@ def _draw_encoded(space: spaces.Space[object], rows: int, rng: np.random.Generat
     drawn = rng.uniform(first, np.minimum(high, first + SPAN), (rows, len(low)))
     if np.issubdtype(space.dtype, np.floating):
         return np.where((low < -SPAN / 2) & (high > SPAN / 2), drawn / 2, drawn)
-    return drawn.round()
+    return np.asarray(drawn.round())
 
 
 def draw_state(module: nn.Module, form: Form, rows: int) -> Tensor:

@@ -105,7 +105,7 @@ class Family:
 
     def _unpack(self, params: Tensor) -> Any:
         rows = params.reshape(-1, params.shape[-1])[:, self.width :]
-        parts = zip(rows.split(list(map(math.prod, self.shapes)), 1), self.shapes, self.is_batched, strict=True)
+        parts = zip(torch.split(rows, list(map(math.prod, self.shapes)), 1), self.shapes, self.is_batched, strict=True)
         tensors = (part.reshape(-1, *shape) if batched else part[0].reshape(shape) for part, shape, batched in parts)
         return _map_tensors(self.template, lambda _: next(tensors), len(rows))
 

@@ -89,7 +89,7 @@ def _find_units(actor: nn.Module, form: Form, task: Task, name: str) -> str:
     """Large weights drive the actor's last tanh to its bounds."""
     with undo_changes(actor), torch.no_grad():
         for parameter in actor.parameters():
-            parameter *= SATURATING_FACTOR if parameter.requires_grad else 1
+            parameter.mul_(SATURATING_FACTOR if parameter.requires_grad else 1)
         actions = compute_outputs(actor, form, task)
     raw = (actions - torch.from_numpy(task.middle)) / torch.from_numpy(task.stretch)
     for meaning, values in ((ACTIONS, raw), (UNIT_ACTIONS, actions)):

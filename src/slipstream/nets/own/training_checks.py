@@ -48,7 +48,7 @@ def _list_gradients(parameters: dict[str, nn.Parameter], compute: Callable[[], T
 def _blame_zero_buffers(network: nn.Module, zero: dict[str, nn.Parameter], compute: Callable[[], Tensor]) -> Json:
     """A gradient of 0 may be chance, unless it is due to a buffer of zeros that nothing will change."""
     roles = gather_roles(network)
-    reasons = {}
+    reasons: Json = {}
     for name, buffer in network.named_buffers() if zero else ():
         if buffer.is_floating_point() and not buffer.any() and name not in (*roles.statistics, *roles.noise):
             with use_mode(network, is_training=True):
@@ -91,5 +91,5 @@ def find_outside_weights(
 def _compute_with_changes(parameters: list[nn.Parameter], compute: Callable[[], Tensor]) -> Tensor:
     with undo_changes(nn.ParameterList(parameters)), torch.no_grad():
         for parameter in parameters:
-            parameter += 0.5 * torch.randn_like(parameter)
+            parameter.add_(0.5 * torch.randn_like(parameter))
         return compute()

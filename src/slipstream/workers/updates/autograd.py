@@ -149,7 +149,9 @@ class Backward:
         compute_loss, experience = algorithm.loss, batch
         if isinstance(compute_loss, TensorLoss):
             compute_loss, experience = compute_loss.function, convert_to_tensors(batch, self.device)
-        collecting = self.own_torsos[0].collect_auxiliary_losses() if run.network else nullcontext([])
+        collecting: AbstractContextManager[list[torch.Tensor]] = nullcontext([])
+        if run.network:
+            collecting = self.own_torsos[0].collect_auxiliary_losses()
         with torch.enable_grad(), collecting as added:  # a simulator in torch may have turned gradients off
             loss, terms = compute_loss(run.algo, net, experience, steps, run.total_steps, *target)
             if added:
