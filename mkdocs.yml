@@ -81,7 +81,6 @@ nav:
       - guides/profiling.md
       - guides/debugging.md
   - Your own code:
-      - guides/custom-networks.md
       - guides/custom-algorithms.md
       - guides/own-training-loop.md
       - guides/stable-baselines3.md

@@ -6,6 +6,7 @@ import gc
 import os
 import signal
 import sys
+import traceback
 import warnings
 from contextlib import suppress
 from typing import Any
@@ -24,13 +25,18 @@ def _interrupt(number: int, frame: object) -> None:
     raise KeyboardInterrupt(signal.Signals(number).name)
 
 
+def _is_own_warning() -> bool:
+    """Tell whether `warning.warn` is running, which names the first place outside the package."""
+    return any(frame.f_globals.get("__name__") == "slipstream.warning" for frame, _ in traceback.walk_stack(None))
+
+
 def _shorten_own_warnings() -> None:
     """A place in Slipstream's source tells the user nothing. Other warnings keep theirs."""
     format_fully = warnings.formatwarning
     package = os.path.dirname(__file__) + os.sep
 
     def format_warning(message: object, category: type[Warning], file: str, *rest: Any, **named: Any) -> str:
-        if category is UserWarning and file.startswith(package):
+        if category is UserWarning and (file.startswith(package) or _is_own_warning()):
             return f"warning: {message}\n"
         return format_fully(str(message), category, file, *rest, **named)
 

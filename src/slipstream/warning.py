@@ -7,7 +7,9 @@ code does the right thing, or it raises an error with the remedy.
 from __future__ import annotations
 
 import inspect
+import sys
 import warnings
+from collections.abc import Callable
 from typing import Literal, Protocol
 
 Kind = Literal["speed", "learning", "option"]
@@ -27,6 +29,16 @@ def warn(kind: Kind, text: str, to: Recipient | None = None, **fields: object) -
         to("warning", text, kind=kind, **fields)
         return
     warnings.warn(text, stacklevel=_count_own_frames())
+
+
+def show_on(show: Callable[[str], None]) -> Recipient:
+    """Make the recipient that shows each warning as a line, for a place that has no log."""
+    return lambda level, message, **fields: show(f"{level}: {message}")
+
+
+def print_warning(level: str, message: str, **fields: object) -> None:
+    """The recipient for a result that holds its warnings too, each of which is shown at every call."""
+    print(f"{level}: {message}", file=sys.stderr)
 
 
 def _count_own_frames() -> int:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from slipstream.assembly.builder import make_policy_kind
-from slipstream.assembly.network_source import IN_PYTHON, NetworkSource
+from slipstream.assembly.network_source import NetworkSource, shorten_network_name
 from slipstream.assembly.user_objects import locate_callables, resolve_environment
 from slipstream.config import arguments
 from slipstream.config.files import run_from_dict, run_to_dict
@@ -44,7 +44,7 @@ def collect_policy_contents(
     for (section, name), default in LEFT_OUT.items():
         options[section][name] = default
     if run.network:
-        custom = WHOLE + run.network.removesuffix(IN_PYTHON).rpartition(":")[2]
+        custom = WHOLE + shorten_network_name(run.network)
     elif objects.torso is not None:
         custom = locate_callables(objects)["torso"]["defined"]
     stored = objects.env is None and not any(isinstance(v, arguments.External) for v in run.env_kwargs.values())
@@ -91,6 +91,7 @@ def restore_run(file: PolicyFile, path: Path, env: object, torso: Callable[..., 
         run = run_from_dict(options | ({"env_kwargs": file.env_kwargs} if by_name else {}))
     except ConfigError as e:
         raise ConfigError(f"{path}: {e}") from None
+    run = replace(run, network_kwargs=ask_for_hidden_arguments(run.network_kwargs))
     if any(isinstance(value, arguments.External) for value in run.env_kwargs.values()):
         raise ConfigError(f"{path}: not a valid policy file (env_kwargs name other files)")
     run = replace(run, env_kwargs=ask_for_hidden_arguments(run.env_kwargs))

@@ -28,6 +28,7 @@ class RunParts:
         program: what the run has taken from the user's program; see `program_settings.py`.
         network: the findings about the user's network; see `nets.own.examination`.
         may_be_real: the environment may be a machine, to which no action must be sent a second time.
+        noise: the pieces that training draws at random, and that are 0 in a delivered policy.
     """
 
     environment: Json
@@ -51,6 +52,7 @@ class RunParts:
     program: Json = field(default_factory=dict)
     network: Json = field(default_factory=dict)
     may_be_real: bool = False
+    noise: list[str] = field(default_factory=list)
 
     @property
     def description(self) -> Description | None:
@@ -60,7 +62,7 @@ class RunParts:
     def to_dict(self) -> Json:
         """Return the values as they are stored, without those that the run does not have."""
         values = asdict(self)
-        for name in ("agents", "networks", "memory", "unused", "program", "network", "may_be_real"):
+        for name in ("agents", "networks", "memory", "unused", "program", "network", "may_be_real", "noise"):
             if not values[name]:
                 del values[name]
         return values

@@ -8,7 +8,7 @@ from typing import NoReturn
 
 import gymnasium as gym
 
-from slipstream.assembly.network_source import IN_PYTHON
+from slipstream.assembly.network_source import IN_PYTHON, shorten_network_name
 from slipstream.config.named_code import Code
 from slipstream.config.trust import make_trust_error
 from slipstream.config.values import Json
@@ -29,9 +29,9 @@ def withhold_code(config: Json, untrusted: list[Code]) -> Json:
     """Give untrusted code the names that it would have had if it had been defined in the run's script."""
     options = {each.option for each in untrusted}
     withheld = dict(config)
-    for option, suffix in {"env": "", "base": "", "network": IN_PYTHON}.items():
+    for option, suffix in {"env": "", "base": "", "network": IN_PYTHON, "forward": IN_PYTHON}.items():
         if option in options and config.get(option):
-            withheld[option] = str(config[option]).rpartition(":")[2].replace(".py", "") + suffix
+            withheld[option] = shorten_network_name(str(config[option])).replace(".py", "") + suffix
     return withheld
 
 

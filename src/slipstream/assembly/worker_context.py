@@ -16,6 +16,7 @@ from slipstream.store.counters import Counter
 from slipstream.store.layout import Snapshot
 from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.timing import Spans
+from slipstream.warning import warn
 
 MAX_SAVED_BAD_ROLLOUTS = 100  # rollouts with NaN that are kept
 
@@ -66,7 +67,7 @@ class WorkerContext:
         self.rollouts += 1
         for failure in rollout.failures:
             self.row[Counter.ENV_FAILURES] += 1
-            self.log("warning", f"environment failed: {failure}", version=rollout.version)
+            warn("learning", f"environment failed: {failure}", self.log, version=rollout.version)
         return mark
 
     def report_non_finite(self, why: str, snapshot: Snapshot, arrays: dict[str, Any]) -> None:
@@ -84,10 +85,10 @@ class WorkerContext:
             if len(list(file.parent.iterdir())) < MAX_SAVED_BAD_ROLLOUTS:
                 np.savez_compressed(file, weights=snapshot.weights, **arrays)
         except OSError as e:
-            self.log("warning", f"could not save the rollout: {e}")
+            warn("learning", f"could not save the rollout: {e}", self.log)
         cause = f"worker {self.index}, update {version}: {why}"
         said = f"{cause}; gradient dropped, rollout in {file}"
-        self.log("warning", said, version=version, cause=cause)
+        warn("learning", said, self.log, version=version, cause=cause)
         if row[Counter.NONFINITE_IN_A_ROW] > self.run.limits.max_nonfinite:
             raise RunFailed(f"{int(row[Counter.NONFINITE_IN_A_ROW])} gradients in a row were not finite. {said}")
 

@@ -37,6 +37,8 @@ class Eval:
     """Replaces the run's environment: an id, `file.py:Name` or `module:Name`."""
     network: str | None = None
     """The run's network as FILE.py:NAME, where it was given in Python and cannot be imported."""
+    forward: str | None = None
+    """Likewise, the function that calls that network."""
     env_kwargs: Mapping = field(default_factory=dict)
     """Environment arguments that override the run's."""
     training_data: bool = False
@@ -72,6 +74,7 @@ def run_command(arguments: list[str]) -> int:
         max_episode_steps=asked.max_episode_steps,
         env=asked.env,
         network=asked.network,
+        forward=asked.forward,
         save=asked.save,
         env_kwargs=asked.env_kwargs,
         baselines=asked.baselines,

@@ -31,6 +31,8 @@ class ExportArguments:
     """The environment's factory, `module:name` or `file.py:name`, for a run trained with a callable."""
     network: str | None = None
     """The run's network as FILE.py:NAME, where it was given in Python and cannot be imported."""
+    forward: str | None = None
+    """Likewise, the function that calls that network."""
     opset: int | None = None
     """The ONNX opset, from 13 on, for an older runtime; default: that of torch's exporter."""
     base: str | None = None
@@ -51,6 +53,7 @@ def run_command(arguments: list[str]) -> int:
         tolerance=a.tolerance,
         env=a.env,
         network=a.network,
+        forward=a.forward,
         opset=a.opset,
         base=a.base,
         deterministic=a.deterministic,

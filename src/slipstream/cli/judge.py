@@ -23,6 +23,8 @@ class Judge:
     """The run's environment as `file.py:Name` or `module:Name`, if it cannot be imported."""
     network: str | None = None
     """The run's network as FILE.py:NAME, where it was given in Python and cannot be imported."""
+    forward: str | None = None
+    """Likewise, the function that calls that network."""
     base: str | None = None
     """Likewise the controller of --base."""
     against: str | None = None
@@ -46,6 +48,7 @@ def run_command(arguments: list[str]) -> int:
         asked.episodes,
         env=asked.env,
         network=asked.network,
+        forward=asked.forward,
         base=asked.base,
         against=asked.against,
         show=show,

@@ -33,6 +33,8 @@ class ReplayArguments:
     """The environment's factory, `module:name` or `file.py:name`, for a run trained with a callable."""
     network: str | None = None
     """The run's network as FILE.py:NAME, where it was given in Python and cannot be imported."""
+    forward: str | None = None
+    """Likewise, the function that calls that network."""
     json: bool = False
     """Print one JSON object."""
 
@@ -52,6 +54,7 @@ def replay_command(arguments: list[str]) -> int:
             dump=a.dump,
             env=a.env,
             network=a.network,
+            forward=a.forward,
         )
     except Differs as e:
         if not a.json:

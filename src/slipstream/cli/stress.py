@@ -26,6 +26,8 @@ class Stress:
     """The run's environment as `file.py:Name` or `module:Name`, if it cannot be imported."""
     network: str | None = None
     """The run's network as FILE.py:NAME, where it was given in Python and cannot be imported."""
+    forward: str | None = None
+    """Likewise, the function that calls that network."""
     base: str | None = None
     """Likewise the controller of --base."""
     json: bool = False
@@ -41,6 +43,7 @@ def run_command(arguments: list[str]) -> int:
         episodes=asked.episodes,
         env=asked.env,
         network=asked.network,
+        forward=asked.forward,
         base=asked.base,
         against=asked.against,
         show="none" if asked.json else "auto",

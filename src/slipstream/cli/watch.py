@@ -35,6 +35,8 @@ class WatchArguments:
     """Replaces the run's environment: an id, `file.py:Name` or `module:Name`."""
     network: str | None = None
     """The run's network as FILE.py:NAME, where it was given in Python and cannot be imported."""
+    forward: str | None = None
+    """Likewise, the function that calls that network."""
     env_kwargs: Mapping = field(default_factory=dict)
     """Environment arguments that override the run's."""
     base: str | None = None
@@ -59,6 +61,7 @@ def run_command(arguments: list[str]) -> int:
         live=a.live,
         env=a.env,
         network=a.network,
+        forward=a.forward,
         env_kwargs=a.env_kwargs,
         base=a.base,
     )

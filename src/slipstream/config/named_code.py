@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from slipstream.config import arguments
 from slipstream.config.registry import KINDS, list_built_in_names, list_entry_points
-from slipstream.config.source_files import relocate_sources
+from slipstream.config.source_files import NETWORK_PAIR, relocate_sources
 from slipstream.config.values import KWARGS, Json
 from slipstream.config.yaml_files import read_yaml
 from slipstream.errors import ConfigError
@@ -21,7 +21,7 @@ from slipstream.migrations import lift_values
 
 COMPONENTS = tuple(KINDS)  # the options whose code may be imported as soon as a configuration is read
 # The other options that may name code, by the last part of their names.
-DEFINITIONS = ("env", "network", "torso", "own_torso", "base", "against", "init", "anchors", "metrics")
+DEFINITIONS = ("env", "network", "forward", "torso", "own_torso", "base", "against", "init", "anchors", "metrics")
 COMPARISON = "compare"  # in the place of an option, for the command of a comparison
 # These only select an environment or a player of a library.
 SELECTIONS = {
@@ -134,6 +134,8 @@ def _list_texts(value: Any) -> list[str]:
     if isinstance(value, dict | list | tuple):
         items = value.values() if isinstance(value, dict) else value
         return [text for item in items for text in _list_texts(item)]
+    if isinstance(value, str) and (pair := NETWORK_PAIR.fullmatch(value)):
+        return list(pair.groups())
     return [] if value is None else [str(value)]
 
 

@@ -32,7 +32,7 @@ MIN_CODE_DIGITS = 6  # without the zeros at its end, so that a million is no cod
 MAX_NAME_DIGITS = 3
 SUGGESTS_SECRET = re.compile(r"pass|pwd|secret|token|key|auth|cred|licen|(?<![a-z])pin(?![a-z])", re.IGNORECASE)
 URL = re.compile(r"""\b[a-z][\w+.-]{1,20}://[^\s'"`]+""")
-ARGUMENT_OPTIONS = ("env_kwargs", "evaluate_env_kwargs", "robust")
+ARGUMENT_OPTIONS = ("env_kwargs", "network_kwargs", "evaluate_env_kwargs", "robust")
 SALT = secrets.token_bytes(16)  # a checksum without it could be tested against guesses
 
 

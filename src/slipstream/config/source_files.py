@@ -13,7 +13,8 @@ from slipstream.config.values import KWARGS, Json, flatten_options
 from slipstream.system.ray_job import find_cached_folder
 
 FILE = "sources.json"  # each absolute path that the run has named, and the way to it from the run's directory
-ABSOLUTE = re.compile(r"^(?:[A-Za-z]:)?[/\\].*\.py(?=:|$)")
+NETWORK_PAIR = re.compile(r"actor=(?P<actor>.+), ?critic=(?P<critic>.+)")
+ABSOLUTE = re.compile(r"(?:^|(?<=^actor=)|(?<=,critic=))(?:[A-Za-z]:)?[/\\](?:(?!,critic=).)*\.py(?=:|$)")
 
 
 def _read_sources(directory: Path) -> dict[str, str]:
@@ -24,13 +25,9 @@ def _read_sources(directory: Path) -> dict[str, str]:
 
 def list_sources(options: Json, directory: Path) -> dict[str, str]:
     """Return the content of `FILE` for a run with these options."""
-    named = (
-        ABSOLUTE.match(v)
-        for name, v in flatten_options(options).items()
-        if isinstance(v, str) and not name.startswith(KWARGS)
-    )
+    texts = [v for name, v in flatten_options(options).items() if isinstance(v, str) and not name.startswith(KWARGS)]
     sources = _read_sources(directory)
-    for match in filter(None, named):
+    for match in (match for text in texts for match in ABSOLUTE.finditer(text)):
         with suppress(ValueError):  # no way leads to another drive
             sources[match[0]] = Path(os.path.relpath(_find_lasting_file(match[0]), directory.resolve())).as_posix()
     return sources

@@ -21,6 +21,7 @@ from pathlib import Path
 
 from slipstream.config.files import write_file
 from slipstream.config.named_code import COMPARISON, Code, find_code, list_run_folders
+from slipstream.config.source_files import NETWORK_PAIR
 from slipstream.errors import ConfigError, format_one_line, quote_shell_word
 from slipstream.system.user_secrets import list_secret_folders, locate_state_folder, obtain_secret, read_secrets
 
@@ -62,6 +63,8 @@ def note_passed_code(*things: object) -> None:
             note_passed_code(*(thing.values() if isinstance(thing, dict) else thing))
         elif isinstance(thing, functools.partial):
             note_passed_code(thing.func)
+        elif isinstance(thing, str) and (pair := NETWORK_PAIR.fullmatch(thing)):
+            note_passed_code(*pair.groups())
         elif isinstance(thing, str):
             _passed.add(re.sub(r"^.+\.py(?=:|$)", lambda path: os.path.realpath(os.path.expanduser(path[0])), thing))
         elif thing is not None:

@@ -26,8 +26,11 @@ def fit_advice(text: str, run: Run, objects: UserObjects) -> str:
 
 def name_lacking_objects(run: Run, objects: UserObjects) -> dict[str, str]:
     """Name what only the run's own program has, by the keywords that take it; `...` stands for one without a name."""
-    own = vars(objects) | {"network": objects.torso.given if isinstance(objects.torso, NetworkSource) else None}
+    source = objects.torso if isinstance(objects.torso, NetworkSource) else None
+    own = vars(objects) | {"network": source and source.given}
     given = {name: own[name] for name, place in locate_callables(objects).items() if not place["import"]}
+    if source is not None and source.forward is not None and not source.forward.is_importable:
+        given["forward"] = source.forward.given
     if run.base and not is_controller(run.base):
         given["base"] = objects.base
     is_built_in = is_program(run.against) and objects.against.value is None

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import functools
 import os
-import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
@@ -62,6 +61,7 @@ from slipstream.verdict.perturbations import describe_ranges
 from slipstream.verdict.record import FINAL, TestRecord
 from slipstream.verdict.statistics.estimate import Estimate
 from slipstream.verdict.statistics.repeats import do_copies_repeat
+from slipstream.warning import print_warning, warn
 from slipstream.watch.wrong_behaviour import explain_evaluation_gap
 
 Arguments = ParamSpec("Arguments")
@@ -100,6 +100,7 @@ def evaluate(
     metrics: Mapping[str, object] | None = None,
     constraints: Mapping[str, float | str] | None = None,
     network: object = None,
+    forward: object = None,
 ) -> Evaluation:
     """Evaluate a run's latest policy, a loaded one, or your own controller, in fresh environments.
 
@@ -119,6 +120,7 @@ def evaluate(
             which it has parameters.
         torso: the torso's factory, for a run trained with a callable.
         network: the network of a run that had one, where it cannot be imported.
+        forward: likewise, the run's function of that name.
         save: a .csv or .npz file for every step of the episodes; `init` and `replay.demonstrations` read both.
         env_kwargs: arguments that override the run's.
         baselines: also play the same episodes at random and with a few constant actions; traffic gets the untrained
@@ -135,7 +137,7 @@ def evaluate(
             controller that reads the wall clock, or whose state cannot be cleared between episodes.
         RunFailed: the environment has raised in every episode of a side.
     """
-    torso = choose_own_code(torso, network)
+    torso = choose_own_code(torso, network, forward)
     if env is None and (isinstance(episodes, str) or callable(episodes) or instances.is_instance(episodes)):
         env, episodes = episodes, None
     check_counts(episodes=episodes, copies=copies, max_episode_steps=max_episode_steps)
@@ -173,7 +175,7 @@ def evaluate(
     warnings = [evaluation.warning]
     warnings += _list_warnings(played.test, evaluation)
     for text in filter(None, warnings):
-        print(f"warning: {text}", file=sys.stderr)
+        warn("option", text, print_warning)
     return replace(evaluation, warning="\n".join(filter(None, warnings)))
 
 

@@ -106,6 +106,7 @@ def export(
     base: Any = None,
     network: object = None,
     deterministic: bool | None = None,
+    forward: object = None,
 ) -> Export:
     """Export a run's latest policy to a file that runs without Slipstream, and verify it against the original.
 
@@ -122,6 +123,7 @@ def export(
         env: the environment's factory, for a run trained with a callable.
         torso: the torso's factory, for a run trained with a callable.
         network: the network of a run that had one, where it cannot be imported.
+        forward: likewise, the run's function of that name.
         env_kwargs: arguments that override the run's, for the environment that the file is verified with.
         opset: the ONNX opset, from 13 on, for an older runtime; default: that of torch's exporter.
         base: the controller of a run with `base`, if it cannot be imported. The file holds only its correction.
@@ -131,7 +133,7 @@ def export(
         ConfigError: no policy there, a format that cannot take its network, or an extra that is missing.
         RunFailed: the file differs from the original; it is not kept.
     """
-    torso = choose_own_code(torso, network)
+    torso = choose_own_code(torso, network, forward)
     format = fold_case(format)
     if format is None:
         format = FORMAT_BY_SUFFIX.get(Path(out or "").suffix.lower())

@@ -114,6 +114,7 @@ class PolicyFile:
         values = {name: value for name, value in vars(self).items() if name not in ("weights", "moments", "design")}
         values = {MARKER: FORMAT, **values, "usage": vars(self.usage), "order": list(self.weights)}
         values["env_kwargs"] = self.env_kwargs and hide_arguments(self.env_kwargs)
+        values["options"] = self.options | {"network_kwargs": hide_arguments(self.options.get("network_kwargs", {}))}
         values["base_sample"] = self.base_sample and _drop_private_steps(self.base_sample)
         arrays = {PREFIX + name: array for name, array in self.weights.items()} | {"moments": self.moments}
         arrays |= {DESIGN_PREFIX + name: array for name, array in self.design.items()}

@@ -70,7 +70,7 @@ def describe_parameters(head: Head, decoder: Actions, parameters: Array, mask: A
     pairs = zip(boxes, np.split(raw, cuts[:-1], -1), strict=True)
     mean = np.hstack([part.decode(np.ascontiguousarray(own)).reshape(len(raw), -1) for part, own in pairs])
     std = None
-    if head.kind in ("gaussian", "mixed"):
+    if head.kind in ("gaussian", "mixed") and head.family is None:
         std = np.exp(parameters[:, -cuts[-1] :]) * np.concatenate([_measure_stretch(part) for part in boxes])
     return ActionDistribution(probabilities, mean=mean, std=std)
 

@@ -44,6 +44,7 @@ def load(
     base: Any = None,
     check_base: bool = True,
     network: object = None,
+    forward: object = None,
 ) -> Policy:
     """Load the policy of a policy file, of a run's newest intact checkpoint, of a checkpoint, or of a pool member.
 
@@ -57,6 +58,7 @@ def load(
             is not opened here, unless the run has not stored its spaces.
         torso: the torso's factory, for a run trained with a callable.
         network: the network of a run that had one, where it cannot be imported.
+        forward: likewise, the run's function of that name.
         env_kwargs: arguments that override the run's, likewise.
         base: the controller, for a run with `base`. A run imports it by its name if it can; a policy file never does.
         check_base: ask that controller for its actions on some stored observations. False accepts a retuned one, for
@@ -65,8 +67,8 @@ def load(
     Raises:
         ConfigError: nothing there to load, it is damaged, the controller has changed, or it needs untrusted code.
     """
-    note_passed_code(env, torso, network, base)
-    torso = choose_own_code(torso, network)
+    note_passed_code(env, torso, network, forward, base)
+    torso = choose_own_code(torso, network, forward)
     policy = _load_policy(run, which, env, torso, env_kwargs, imports_base=check_base and base is None)
     if base is not None:
         if not policy.run.base:
@@ -125,7 +127,7 @@ def _refuse_needed_code(directory: Path, untrusted: list[Code], imports_network:
     """A policy acts without its environment, so that is refused only when it is to be made."""
     unneeded = {"env"}
     if not imports_network:
-        unneeded |= {"network", "torso", "own_torso"}
+        unneeded |= {"network", "forward", "torso", "own_torso"}
     if not imports_base:
         unneeded.add("base")
     if any(each.option not in unneeded for each in untrusted):

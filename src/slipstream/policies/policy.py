@@ -20,7 +20,7 @@ from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.environment import get_description, make_environment, make_stand_in
 from slipstream.assembly.flat_network import TorchFree
 from slipstream.assembly.normalization import make_normalizer
-from slipstream.assembly.own_network import check_same_network, get_findings
+from slipstream.assembly.own_network import check_same_network, get_findings, get_head
 from slipstream.assembly.policy_contents import collect_policy_contents
 from slipstream.config.options import Net
 from slipstream.config.run import Run, UserObjects
@@ -85,9 +85,13 @@ class Policy:
         if loaded.arrays["weights"].shape != flat.weights.shape:
             raise ConfigError(f"{loaded.path}: its weights do not fit a network of {len(flat.weights):,} parameters")
         flat.weights[:] = loaded.arrays["weights"]
+        for piece in flat.pieces:
+            if piece.name in loaded.state.get("parts", {}).get("noise", ()):
+                piece.view_in(flat.weights)[...] = 0
         self.compiled, self.state_size = isinstance(flat.network, TorchFree), flat.network.state_size
         if not isinstance(flat.network, TorchFree):
             flat.network.eval()
+        self.head = get_head(run, self.description, flat.network)
         self.forward, self.value = flat.make_acting_functions()
         self.normalizer: Any = make_normalizer(run, self.description)
         self._moments = loaded.arrays["moments"][: self.normalizer.size]
@@ -224,6 +228,9 @@ class Policy:
                 "option",
                 "this network needs normalized observations; see observation_statistics",
             )
+        from slipstream.nets.buffers import restore_types
+
+        restore_types(self.inner_module.network)
         return self.inner_module.network
 
     @property
@@ -317,7 +324,7 @@ class Policy:
                 distributions.q_values(parameters, value, self.run.dueling) * self.value_unit, mask
             )
         else:
-            made = describe_parameters(sized.env.head, sized.env.decoder, parameters, mask)
+            made = describe_parameters(sized.head, sized.env.decoder, parameters, mask)
             made = replace(made, value=None if value is None else value * self.value_unit)
         return made if many else made.select_first()
 
@@ -523,7 +530,7 @@ class Policy:
         return self._choose_with(self._resized.find_by_shape(rows), rows, deterministic, mask)
 
     def _choose_with(self, sized: Policy, rows: Array, deterministic: bool, mask: Array | None) -> Array:
-        head = sized.env.head
+        head = sized.head
         params, self.state = sized.forward(sized._normalize_observations(rows), *self._get_state(len(rows)))
         self.starts = np.zeros(len(rows), bool)
         if deterministic:

@@ -27,6 +27,7 @@ from slipstream.envs.core.spaces import (
     list_leaves,
     make_observation_encoder,
 )
+from slipstream.errors import ConfigError
 from slipstream.experience.normalizer import CLIP
 from slipstream.experience.table_normalizer import NORMALIZED_PADDING
 from slipstream.nets.cores import LSTM
@@ -174,6 +175,10 @@ class Standalone(nn.Module):
         self.encoder, self.shape, self.head = subject.encoder.without_errors, subject.encoder.shape, subject.head
         self.errors = ErrorModule(subject.encoder.error_features) if subject.encoder.errors else None
         self.space = subject.encoder.space
+        if samples and policy.head.family is not None:
+            raise ConfigError(
+                "deterministic: only `act` and `serve` sample from a distribution of your own; give deterministic=True"
+            )
         self.kind = policy.kind
         self.samples = samples
         self.has_value = subject.has_value
@@ -298,7 +303,7 @@ class Standalone(nn.Module):
     def _choose_numbers(self, params: Tensor) -> Tensor:
         if self.samples:
             return draw_numbers(self.head, params)
-        mean = params.chunk(2, -1)[0]
+        mean = params[..., : len(self.head.sizes)]
         return mean if self.head.kind == "gaussian" else torch.tanh(mean)
 
 

@@ -44,7 +44,7 @@ KEPT_POLICY = re.compile(
     r"|proof/policy(-\d+)*\.safetensors"
 )
 # The options that may be imported.
-NAMING_CODE = ("env", "algorithm", "network", "net.torso", "update", "compress", "replay.kind")
+NAMING_CODE = ("env", "algorithm", "network", "forward", "net.torso", "update", "compress", "replay.kind")
 WISH = ".save"  # this file's presence requests a checkpoint
 
 

@@ -19,6 +19,7 @@ from numpy.typing import NDArray
 from slipstream.store.counters import Counter
 from slipstream.system.files import open_descriptor
 from slipstream.system.shared_memory import allocate
+from slipstream.warning import warn
 
 SPAN = np.dtype(
     [
@@ -99,7 +100,11 @@ class Spans:
         try:
             self.ring = SpanRing(file)
         except OSError as e:
-            log("warning", f"no trace of this worker, which needs {MAX_SPANS * SPAN.itemsize >> 20} MiB: {e.strerror}")
+            warn(
+                "option",
+                f"no trace of this worker, which needs {MAX_SPANS * SPAN.itemsize >> 20} MiB: {e.strerror}",
+                log,
+            )
 
 
 def read(file: Path) -> tuple[NDArray[np.void], int]:

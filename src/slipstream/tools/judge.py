@@ -52,6 +52,7 @@ def judge(
     recorded: bool = False,
     network: object = None,
     fixed_task: bool | None = None,
+    forward: object = None,
 ) -> Verdict:
     """Test a run's newest policy against its controller, and keep the new verdict. A correction that wins is delivered.
 
@@ -71,8 +72,8 @@ def judge(
         RunFailed: the test has failed; the earlier verdict stays.
         Interrupted: Ctrl-C; the scenarios until then give the verdict, unless the earlier one had more.
     """
-    note_passed_code(env, torso, network, base, against, metrics)
-    torso = choose_own_code(torso, network)
+    note_passed_code(env, torso, network, forward, base, against, metrics)
+    torso = choose_own_code(torso, network, forward)
     if episodes is not None and not (isinstance(episodes, Integral) and episodes >= MIN_EPISODES):
         raise ConfigError(f"episodes: {abbreviate_value(episodes)} is not a whole number of at least {MIN_EPISODES}")
     show = fold_case(show)

@@ -88,12 +88,12 @@ OPTIONS = {  # as a flag, and as a keyword
 }
 # The function of each command, and the run's Python objects that it takes.
 FUNCTIONS = {
-    "resume": ("resume", ("env", "network", "torso", "base", "against", "metrics")),
-    "judge": ("judge", ("env", "network", "torso", "base", "against", "metrics")),
-    "eval": ("evaluate", ("env", "network", "torso", "base")),
-    "export": ("export", ("env", "network", "torso", "base")),
-    "stress": ("stress", ("env", "network", "torso", "base", "against")),
-    "replay": ("replay", ("env", "network", "torso")),
+    "resume": ("resume", ("env", "network", "forward", "torso", "base", "against", "metrics")),
+    "judge": ("judge", ("env", "network", "forward", "torso", "base", "against", "metrics")),
+    "eval": ("evaluate", ("env", "network", "forward", "torso", "base")),
+    "export": ("export", ("env", "network", "forward", "torso", "base")),
+    "stress": ("stress", ("env", "network", "forward", "torso", "base", "against")),
+    "replay": ("replay", ("env", "network", "forward", "torso")),
 }
 
 

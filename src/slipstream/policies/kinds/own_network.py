@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from slipstream.assembly import compute_path, own_network
-from slipstream.assembly.flat_network import FlatNetwork, Traits
+from slipstream.assembly.flat_network import FlatNetwork, TorchFree, Traits
 from slipstream.assembly.network import flatten_module
-from slipstream.assembly.network_source import IN_PYTHON
+from slipstream.assembly.network_source import shorten_network_name
 from slipstream.assembly.policy_kind import PolicyKind
 from slipstream.config.user_objects import UserObjects
 from slipstream.config.values import Json
@@ -40,7 +40,10 @@ class OwnNetworkKind(PolicyKind):
         if isinstance(network, TracedPolicy):
             flat.weights[:] = network.make_initial_weights()
         else:
-            trained = [parameter.requires_grad for parameter in network.parameters()]  # type: ignore[union-attr, call-arg]
+            from slipstream.nets.buffers import list_weights
+
+            assert not isinstance(network, TorchFree)
+            trained = [tensor.requires_grad for _, tensor in list_weights(network)]
         pieces = (piece for piece, is_trained in zip(flat.pieces, trained, strict=True) if is_trained)
         decaying = tuple((piece.offset, piece.end) for piece in pieces if len(piece.shape) > 1 and piece.shape[0] > 1)
         return Traits(mlp=False, images=False, decaying=decaying)
@@ -49,7 +52,7 @@ class OwnNetworkKind(PolicyKind):
         return own_network.build_own_module(self.run, objects, env)
 
     def describe(self, env: Description | None, own_torso: bool = False, parent: PolicyKind | None = None) -> str:
-        return f"{self.title}, {self.run.network.removesuffix(IN_PYTHON).rpartition(':')[2]}"
+        return f"{self.title}, {shorten_network_name(self.run.network)}"
 
     def explain_deployment(self, env: Description) -> str:
         return NetworkKind(self.run).explain_deployment(env)

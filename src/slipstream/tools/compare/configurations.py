@@ -75,7 +75,7 @@ def _expand_keywords(given: Mapping[str, object]) -> Json:
             raise ConfigError(f"{key}: is not for a comparison; {remedy}")
     if all(isinstance(given.get(key), str | ModuleType) for key in ("algo", "algorithm")):
         raise ConfigError(f"algorithm: {given['algorithm']!r} is given beside algo={given['algo']!r}; give only one")
-    kept = {key: value for key, value in given.items() if key in (*OF_THE_CALL, "network")}
+    kept = {key: value for key, value in given.items() if key in (*OF_THE_CALL, "network", "forward")}
     expanded = expand_aliases({key: value for key, value in given.items() if key not in kept})
     if "a2c" in [fold_case(given[key]) for key in ("algo", "algorithm") if isinstance(given.get(key), str)]:
         expanded["algorithm"] = "a2c"  # so that `train` refuses another update rule, wherever that is given

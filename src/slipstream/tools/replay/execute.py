@@ -44,6 +44,7 @@ def replay(
     torso: Callable[..., Any] | None = None,
     env_kwargs: dict[str, Any] | None = None,
     network: object = None,
+    forward: object = None,
 ) -> Replay:
     """Re-execute a recorded run deterministically, and verify it.
 
@@ -59,14 +60,15 @@ def replay(
         env: the environment's factory, for a run trained with a callable.
         torso: the torso's factory, likewise.
         network: the network of a run that had one, where it cannot be imported.
+        forward: likewise, the run's function of that name.
         env_kwargs: those arguments of the environment that the run could not store.
 
     Raises:
         ConfigError: the run was not recorded, or cannot be, or cannot begin with that checkpoint.
         Differs: at the first difference; names worker, rollout and update.
     """
-    note_passed_code(env, torso, network)
-    torso = choose_own_code(torso, network)
+    note_passed_code(env, torso, network, forward)
+    torso = choose_own_code(torso, network, forward)
     directory = Path(run)
     if worker is None and (debug or dump is not None):
         raise ConfigError(f"{'pdb' if debug else 'dump'}: of which worker? Give worker, and until_update")

@@ -28,9 +28,10 @@ from slipstream.tools.search.study import JOURNAL, Study, open_study
 from slipstream.training.session.lasting_directory import make_lasting
 from slipstream.training.trials.on_cluster import measure_capacity
 from slipstream.training.trials.runner import TrialRunner
+from slipstream.warning import show_on, warn
 
 BY_SELF_PLAY = (
-    "warning: this search ranks by the returns of self-play, which say nothing of strength; one with a new --out and "
+    "this search ranks by the returns of self-play, which say nothing of strength; one with a new --out and "
     "the default --metric ranks by matches"
 )
 
@@ -145,7 +146,7 @@ def search(
             study.set_user_attr("by_matches", True)
         metric = dataclasses.replace(metric, by_matches="by_matches" in study.user_attrs)
         if not metric.by_matches:
-            tell(BY_SELF_PLAY)
+            warn("option", BY_SELF_PLAY, show_on(tell))
     work = Study(
         study,
         one,

@@ -66,6 +66,7 @@ def stress(
     against: object = None,
     show: str = "auto",
     network: object = None,
+    forward: object = None,
 ) -> Margins:
     """Find, for each perturbation, the largest size at which a run's policy still beats your controller.
 
@@ -89,8 +90,8 @@ def stress(
         Interrupted: Ctrl-C; the margins until then are kept.
     """
     show = fold_case(show)
-    note_passed_code(env, torso, network, base, against)
-    torso = choose_own_code(torso, network)
+    note_passed_code(env, torso, network, forward, base, against)
+    torso = choose_own_code(torso, network, forward)
     if episodes is not None and not (isinstance(episodes, Integral) and episodes >= MIN_EQUAL_EPISODES):
         least = MIN_EQUAL_EPISODES
         raise ConfigError(f"episodes: {abbreviate_value(episodes)} is not a whole number of at least {least}")

@@ -35,6 +35,7 @@ from slipstream.tools.video import encoder, render
 from slipstream.training.session.stop_signals import catch_stop_signals
 from slipstream.verdict.episode import list_completed
 from slipstream.verdict.statistics.estimate import describe_seed
+from slipstream.warning import print_warning, warn
 
 
 @dataclass(frozen=True)
@@ -83,6 +84,7 @@ def record_video(
     env_kwargs: dict[str, Any] | None = None,
     base: Any = None,
     network: object = None,
+    forward: object = None,
 ) -> Video:
     """Record a video of a run's latest policy.
 
@@ -99,6 +101,7 @@ def record_video(
             environments already render.
         torso: the torso's factory, for a run trained with a callable.
         network: the network of a run that had one, where it cannot be imported.
+        forward: likewise, the run's function of that name.
         env_kwargs: arguments that override the run's.
         base: the controller of a policy with `base`, if it cannot be imported.
 
@@ -106,7 +109,7 @@ def record_video(
         ConfigError: no policy there, the environment does not render, or an extra is missing.
         Interrupted: Ctrl-C or SIGTERM; the video has what was played until then.
     """
-    torso = choose_own_code(torso, network)
+    torso = choose_own_code(torso, network, forward)
     for name, value in (("episodes", episodes), ("max_steps", max_steps)):
         if value < 1:
             raise ConfigError(f"{name}: {value} is too small; the minimum is 1")
@@ -149,7 +152,7 @@ def record_video(
     errors = [episode.error + describe_seed(episode.seed) for episode in played if episode.error]
     if errors:
         text = f"the environment failed in {len(errors)} of {episodes} episodes, first with {errors[0]}"
-        print(f"warning: {text}", file=sys.stderr)
+        warn("learning", text, print_warning)
     return Video(
         file=str(file) if file else None,
         checkpoint=policy.checkpoint.name,

@@ -8,6 +8,7 @@ from slipstream.training.race.scheduling.messages import BEST_CHECKPOINT, Decisi
 from slipstream.training.race.scheduling.scheduler import Scheduler
 from slipstream.training.race.state import BudgetState
 from slipstream.training.race.tables import format_standings
+from slipstream.warning import show_on, warn
 from slipstream.watch.terminal import format_duration
 
 OVERDUE_SECONDS = 5.0
@@ -57,9 +58,11 @@ class Announcer:
         delay = self.state.now - end
         if number not in self.overdue and delay > OVERDUE_SECONDS + (2 * facts.open_seconds if facts else 0.0):
             self.overdue.add(number)
-            self.state.view.warn(
-                f"warning: {self.ledger.trials[number - 1]}, was to pause {delay:.0f} s ago; "
-                "a step or a reset of its environment may hang, or the machine is busy"
+            warn(
+                "speed",
+                f"{self.ledger.trials[number - 1]}, was to pause {delay:.0f} s ago; "
+                "a step or a reset of its environment may hang, or the machine is busy",
+                show_on(self.state.view.warn),
             )
 
     def _report_bracket(self, bracket: Bracket) -> None:

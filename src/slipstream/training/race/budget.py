@@ -47,6 +47,7 @@ from slipstream.training.race.sharing import remove_step_log
 from slipstream.training.race.state import BudgetState, count_slots, resolve_trial
 from slipstream.training.race.trainer import Trainer
 from slipstream.training.session.result import Result, StopCause, from_summary, get_stop_cause
+from slipstream.warning import show_on, warn
 
 
 class TimeBudget:
@@ -387,7 +388,7 @@ class TimeBudget:
         summary["policy"] = self._describe_policy(best, parent)
         if not summary["policy_steps"]:
             command = f"slipstream resume {quote_shell_word(self.directory)} --time-budget {ledger.seconds:g}"
-            state.view.warn(f"warning: no time was left to train; `{command}` gives it more")
+            warn("option", f"no time was left to train; `{command}` gives it more", show_on(state.view.warn))
         outcome = "challenges the controller" if self.plan.run.base else "is delivered"
         state.view.say(f"{best}, {outcome} after {summary['policy_steps']:,} steps: {summary['policy']}")
         state.view.say(f"This trains it again:\n  {command}")

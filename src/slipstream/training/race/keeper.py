@@ -7,6 +7,7 @@ from slipstream.training.race.delivery import deliver
 from slipstream.training.race.scheduling.ledger import TrialRecord
 from slipstream.training.race.state import BudgetState
 from slipstream.training.session.result import get_stop_cause
+from slipstream.warning import show_on, warn
 
 
 class Keeper:
@@ -66,6 +67,8 @@ class Keeper:
         self.undelivered = deliver(place, state.directory)
         if self.undelivered and self.undelivered != before:
             names = ", ".join(self.undelivered)
-            state.view.warn(
-                f"warning: another program has {names} open in {state.directory}; {place} has the newer one"
+            warn(
+                "option",
+                f"another program has {names} open in {state.directory}; {place} has the newer one",
+                show_on(state.view.warn),
             )

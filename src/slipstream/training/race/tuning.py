@@ -24,6 +24,7 @@ from slipstream.training.race.scheduling.timetable import round_steps
 from slipstream.training.race.state import BudgetState, resolve_trial
 from slipstream.training.trials.trial import Trial
 from slipstream.verdict.tuning import format_value
+from slipstream.warning import show_on, warn
 from slipstream.watch.terminal import format_duration
 
 FOLDER = "tuning"  # in the budget's directory; it is an ordinary run
@@ -60,7 +61,7 @@ def tune_controller(state: BudgetState, callbacks: Callbacks) -> None:
     except RunFailed as error:
         if not is_unasked:
             raise
-        state.view.warn(f"warning: the tuning of the controller has failed: {format_one_line(error)}")
+        warn("learning", f"the tuning of the controller has failed: {format_one_line(error)}", show_on(state.view.warn))
     ledger.add_work("tuning", cores * (state.now - begun))
     ledger.busy_seconds += cores * (state.now - begun)
     state.timeline.end_phase("tuning")

@@ -34,6 +34,7 @@ from slipstream.verdict.statistics.feasibility import measure_violation
 from slipstream.verdict.statistics.metric_results import list_values
 from slipstream.verdict.statistics.repeats import is_one_episode
 from slipstream.verdict.tuning import TUNED_NAME
+from slipstream.warning import show_on, warn
 
 MAX_INTERRUPTED_SECONDS = 4.0  # of a validation after a stop signal
 MIN_LATE_SECONDS = 1.5  # of one that the end of the budget overtakes
@@ -217,9 +218,11 @@ class Validator:
         if not self.has_told_of_cut and self._has_early_cuts(episodes):
             self.has_told_of_cut = True
             steps = self._get_episodes().max_steps
-            self.state.view.warn(
-                f"warning: validation cuts episodes after {steps:,} steps, so later rewards do not rank the trials; "
-                "a larger time_budget plays longer ones"
+            warn(
+                "learning",
+                f"validation cuts episodes after {steps:,} steps, so later rewards do not rank the trials; "
+                "a larger time_budget plays longer ones",
+                show_on(self.state.view.warn),
             )
 
 

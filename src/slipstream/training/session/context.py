@@ -22,6 +22,7 @@ from slipstream.store.layout import Snapshot
 from slipstream.store.parameters import Store
 from slipstream.system.clock import read_clock
 from slipstream.training.session.stop_signals import is_kill_near
+from slipstream.warning import Kind, warn
 from slipstream.watch.log import Log
 from slipstream.watch.metrics import Meter
 from slipstream.watch.python_advice import translate_advice
@@ -192,9 +193,9 @@ class Context:
         self.view.say(text)
         self.log(level, text)
 
-    def warn(self, text: str, **fields: object) -> None:
+    def warn(self, kind: Kind, text: str, **fields: object) -> None:
         """Log a warning and show it."""
-        self.log("warning", text, **fields)
+        warn(kind, text, self.log, **fields)
         self.show_warnings()
 
     def show_warnings(self) -> None:

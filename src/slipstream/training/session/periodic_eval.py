@@ -241,7 +241,7 @@ class PeriodicEvaluation(Service):
         if env is None or run.evaluate_env_kwargs or "validation" in run.scenarios or result["steps"] < run.total_steps:
             return
         if warning := compare_with_training(Evaluation(**result), run, env, context.meter.episodes.returns):
-            context.warn(warning)
+            context.warn("option", warning)
 
     def _keep(self, policy: SavedPolicy, result: Json) -> None:
         policy.state["evaluation"] = result

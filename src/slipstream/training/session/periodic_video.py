@@ -56,7 +56,9 @@ class PeriodicVideo(Service):
         if self.process is not None and self.process.poll() is not None:
             if self.process.returncode:
                 lines = self.output.read_text(encoding="utf-8", errors="replace").strip().splitlines()
-                self.context.warn(f"no video: {lines[-1] if lines else f'exit code {self.process.returncode}'}")
+                self.context.warn(
+                    "option", f"no video: {lines[-1] if lines else f'exit code {self.process.returncode}'}"
+                )
             self.process.close()
             self.process = None
 

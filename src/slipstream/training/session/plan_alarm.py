@@ -30,6 +30,7 @@ class PlanAlarm(Service):
             planned = read_segments(context.directory)[0]["config"]["total_steps"]
             if run.total_steps >= MAX_BUDGET_RATIO * planned:
                 context.warn(
+                    "learning",
                     f"this configuration was derived for a budget of {planned:,} steps, and stays as it is for "
                     f"{run.total_steps:,}. A new run would choose its algorithm, batch, LSTM and exploration for that "
                     "budget, and may learn more",
@@ -60,8 +61,9 @@ class PlanAlarm(Service):
         else:
             return
         self.context.warn(
+            "learning",
             f"a step takes {1000 * now:.2g} ms in training, but the configuration was derived for the "
-            f"{1000 * before:.2g} ms of random play; a new run with --step-cost {better} may learn more"
+            f"{1000 * before:.2g} ms of random play; a new run with --step-cost {better} may learn more",
         )
 
     def _compare_updates(self) -> None:
@@ -72,6 +74,7 @@ class PlanAlarm(Service):
         planned, made = per_step * (steps - max(self.first_step, run.replay.start)), version - self.first_version
         if planned >= MIN_PLANNED_UPDATES and made < MIN_UPDATE_FRACTION * planned:
             self.context.warn(
+                "learning",
                 f"the learner has made {made:,} of {planned:,.0f} planned updates, as steps come too fast for it; "
-                "--replay.throttle makes the environments wait for it"
+                "--replay.throttle makes the environments wait for it",
             )

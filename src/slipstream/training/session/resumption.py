@@ -204,7 +204,7 @@ def refill_buffer(context: Context, states: dict[int, Path]) -> None:
 def continue_from(context: Context, loaded: Loaded, quiet: bool) -> None:
     """Adopt the checkpoint's episodes, or set its best policy aside if the environment has changed."""
     for path, why in loaded.passed_over:
-        context.warn(f"skipped a damaged checkpoint: {why}")
+        context.warn("speed", f"skipped a damaged checkpoint: {why}")
         with suppress(OSError):
             replace_path(path, path.with_name(f"damaged-{path.name}"))  # else it would count as the newest again
     state, episodes = loaded.state, context.meter.episodes

@@ -68,11 +68,10 @@ class Start:
         """Show the warnings of planning and of setting up."""
         parts = self.context.parts
         unused = [text for name, text in parts.unused.items() if self.is_given(name)]
-        warnings = [*unused, *parts.warnings, *compute_path.list_patched_functions(self.context.run)]
-        if self.plan is not None:
-            warnings = [*self.plan.warnings, *warnings]
-        for text in warnings:
-            self.context.warn(text)
+        for text in (*(self.plan.warnings if self.plan is not None else ()), *parts.warnings):
+            self.context.warn("learning", text)
+        for text in (*unused, *compute_path.list_patched_functions(self.context.run)):
+            self.context.warn("option", text)
 
 
 def begin_recording(context: Context, earlier: list[Json], more: Json) -> None:
