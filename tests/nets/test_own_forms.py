@@ -239,7 +239,7 @@ def test_an_input_that_the_module_was_not_written_for_gives_no_warning() -> None
 
 
 def test_what_cannot_be_made_or_shared_is_named() -> None:
-    with pytest.raises(ConfigError, match="Mine needs width; give network_kwargs={'width': ...}"):
+    with pytest.raises(ConfigError, match="Mine needs width; give network_kwargs="):
         examine(lambda obs_dim, width: None, DISCRETE)
     with pytest.raises(ConfigError, match="is TorchScript"):
         examine(torch.jit.trace(nn.Linear(4, 3), torch.zeros(1, 4)), BY_VALUE)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from slipstream.config.contracts import Critics
 from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Net, Run
 from slipstream.config.seeding import Role, derive_seeds
@@ -11,6 +12,12 @@ from slipstream.envs.core.goals import REACHED, WANTED, locate_goals
 from slipstream.envs.description import Description
 from slipstream.errors import ConfigError
 from slipstream.nets.relative_goals import RelativeGoals
+
+
+def describe_critics(run: Run) -> Critics | None:
+    """Describe the Q-networks for continuous actions, if the algorithm has them."""
+    made = find_algorithm(run.algorithm).critics
+    return None if made is None else made(run.algo)
 
 
 def is_value_based(run: Run) -> bool:

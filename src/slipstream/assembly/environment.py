@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from gymnasium import spaces
 
+from slipstream.assembly.architecture import describe_critics
 from slipstream.assembly.features import list_features
 from slipstream.assembly.metrics import make_meter
 from slipstream.assembly.stored_program import restore_program
@@ -331,12 +332,6 @@ def _check_error_features(run: Run, env: Any) -> None:
     is_single = isinstance(env, Copies | Native | FirstOfBatch)
     if not (is_single and ErrorFeatures(run.observation_errors).fits(env.encoder.shape)):
         raise ConfigError(f"observation_errors: they are not of a single agent's observations in {run.env}")
-
-
-def describe_critics(run: Run) -> Critics | None:
-    """Describe the Q-networks for continuous actions, if the algorithm has them."""
-    made = find_algorithm(run.algorithm).critics
-    return None if made is None else made(run.algo)
 
 
 def check_bounds(run: Run, head: Head, space: Space) -> None:

@@ -11,9 +11,9 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from slipstream.assembly import compute_path
-from slipstream.assembly.architecture import make_relative_goals, resolve_architecture
+from slipstream.assembly.architecture import describe_critics, make_relative_goals, resolve_architecture
 from slipstream.assembly.builder import make_policy_kind
-from slipstream.assembly.environment import Described, describe_critics
+from slipstream.assembly.environment import Described
 from slipstream.assembly.flat_network import AnyNetwork, Compiled, FlatNetwork
 from slipstream.assembly.tables import locate_network_tables
 from slipstream.config.registry import find_algorithm

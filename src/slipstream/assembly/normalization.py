@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import numpy as np
 
-from slipstream.assembly.environment import Described, describe_critics
+from slipstream.assembly.architecture import describe_critics
+from slipstream.assembly.environment import Described
 from slipstream.assembly.exploration import make_exploration
 from slipstream.assembly.features import list_features
 from slipstream.assembly.tables import locate_raw_tables

@@ -10,8 +10,7 @@ from typing import TYPE_CHECKING, cast
 import numpy as np
 from gymnasium import spaces
 
-from slipstream.assembly.architecture import derive_weights_seed, is_value_based
-from slipstream.assembly.environment import Described, describe_critics
+from slipstream.assembly.architecture import derive_weights_seed, describe_critics, is_value_based
 from slipstream.assembly.network_source import ROLES, NetworkSource, PairSource, make_source
 from slipstream.config.arguments import External
 from slipstream.config.run import Run, UserObjects
@@ -30,6 +29,7 @@ from slipstream.rollout import Array
 if TYPE_CHECKING:
     from torch import nn
 
+    from slipstream.assembly.environment import Described
     from slipstream.nets.policy import Policy
 
 SIGNATURE_TOLERANCE = 0.01

@@ -10,13 +10,14 @@ import torch
 
 from slipstream.assembly.architecture import (
     derive_weights_seed,
+    describe_critics,
     is_value_based,
     make_relative_goals,
     resolve_architecture,
 )
 from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.compute_path import get_kernels
-from slipstream.assembly.environment import Described, describe_critics
+from slipstream.assembly.environment import Described
 from slipstream.assembly.tables import locate_network_tables
 from slipstream.config.options import Net
 from slipstream.config.run import Run, UserObjects

@@ -34,6 +34,7 @@ class NetOptions(TypedDict, total=False):
     averages: Sequence[float]
     lags: int
     base: bool
+    is_own_recurrent: bool
 
 
 class RuleOptions(TypedDict, total=False):
@@ -276,6 +277,8 @@ class TrainOptions(TypedDict, total=False):
     seed: int
     init: object
     network: object
+    network_kwargs: Mapping[str, object]
+    forward: str
     base: object
     tune: Mapping[str, object]
     critic_steps: int

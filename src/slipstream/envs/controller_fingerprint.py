@@ -22,7 +22,7 @@ import gymnasium
 import numpy as np
 
 from slipstream.envs.core.fingerprint import LIBRARIES, hash_contents, summarize_code
-from slipstream.envs.core.module_state import is_users_module
+from slipstream.envs.core.user_modules import is_users_module
 
 MAX_DEPTH = 6  # of containers, which may contain themselves
 ATTRIBUTE_LOADS = ("LOAD_METHOD", "LOAD_ATTR")

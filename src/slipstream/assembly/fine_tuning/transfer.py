@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from slipstream.assembly.environment import describe_critics
+from slipstream.assembly.architecture import describe_critics
 from slipstream.assembly.fine_tuning import sb3_zip
 from slipstream.assembly.flat_network import FlatNetwork
 from slipstream.config.files import run_to_dict

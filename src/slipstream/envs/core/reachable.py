@@ -19,7 +19,7 @@ import numpy as np
 
 from slipstream.config.argument_values import IMMUTABLE, are_same
 from slipstream.config.script import SCRIPT_MODULES
-from slipstream.envs.core.module_state import is_users_module
+from slipstream.envs.core.user_modules import is_users_module
 
 MAX_PLACES = 5_000
 MAX_MEMBERS = 1_000  # a larger container is data

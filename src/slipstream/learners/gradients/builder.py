@@ -6,8 +6,8 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
+from slipstream.assembly.architecture import describe_critics
 from slipstream.assembly.builder import Builder
-from slipstream.assembly.environment import describe_critics
 from slipstream.assembly.flat_network import AnyNetwork, FlatNetwork, Traits
 from slipstream.assembly.hidden_matrices import list_hidden_matrices
 from slipstream.assembly.life import Life

@@ -66,7 +66,7 @@ def draw_unbounded_observations(task: Task, rows: int) -> Tensor:
 
 
 def _fold_bytes(drawn: Array, low: int, high: int) -> Array:
-    return (low + drawn.astype(int) % (max(high - low, 0) + 1)).astype(np.uint8)
+    return np.asarray(low + drawn.astype(int) % (max(high - low, 0) + 1), np.uint8)
 
 
 def _draw_encoded(space: spaces.Space[object], rows: int, rng: np.random.Generator, is_part: bool) -> Array | None:

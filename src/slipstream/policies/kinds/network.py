@@ -5,8 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from slipstream.assembly import initial_weights
-from slipstream.assembly.architecture import is_value_based
-from slipstream.assembly.environment import describe_critics
+from slipstream.assembly.architecture import describe_critics, is_value_based
 from slipstream.assembly.flat_network import FlatNetwork, Traits
 from slipstream.assembly.network import make_differentiable_network
 from slipstream.assembly.policy_kind import PolicyKind, PolicyTraits

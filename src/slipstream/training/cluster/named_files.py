@@ -14,8 +14,8 @@ from pathlib import Path
 from slipstream.config.files import run_to_dict
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs import factories
-from slipstream.envs.core.module_state import find_user_modules, is_users_module
 from slipstream.envs.core.registrations import select_own_specs
+from slipstream.envs.core.user_modules import find_user_modules, is_users_module
 from slipstream.processes.pickling import pickle_job
 from slipstream.training.cluster.user_code import list_named_files
 
