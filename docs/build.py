@@ -145,6 +145,7 @@ def write_typed_options() -> str:
         "init": "object",
         "base": "object",
         "network": "object",
+        "forward": "object",
         "against": "object",
         "scenarios": "object",
         "config": "str | PathLike[str]",

@@ -278,7 +278,7 @@ class TrainOptions(TypedDict, total=False):
     init: object
     network: object
     network_kwargs: Mapping[str, object]
-    forward: str
+    forward: object
     base: object
     tune: Mapping[str, object]
     critic_steps: int
