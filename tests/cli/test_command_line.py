@@ -291,6 +291,7 @@ PARSED = (
     "kernels",
     "net.background",
     "net.sparse",
+    "net.is-own-recurrent",
     "compile",
     "split.double-buffer",
     "agent-id",

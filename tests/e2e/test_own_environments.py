@@ -114,7 +114,7 @@ def test_an_environment_that_exists_once_is_never_open_twice(options: dict[str, 
     )
     assert len(found) >= 2
     assert run.steps >= 1200
-    assert load_config(run.directory / "config.yaml").has_learner  # so acting does not wait for gradients
+    assert load_config(run.directory / "config.yaml").processes.has_learner  # so acting does not wait for gradients
     assert ss.evaluate(run, 4).episodes == 4
     assert ss.replay(run).identical
     robot = Robot(**kwargs)

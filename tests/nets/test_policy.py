@@ -350,7 +350,7 @@ def test_a_torso_keeps_its_own_initialization():
 @pytest.mark.parametrize(
     ("torso", "said"),
     [
-        ("helpers.Batched", "BatchNorm"),
+        ("helpers.Remembering", "changes its buffer last while it acts"),
         ("helpers.Nameless", "out_features"),
         ("helpers.MODES", "helpers.MODES"),
         ("helpers.Missing", "helpers.Missing"),
@@ -367,7 +367,10 @@ def test_a_torso_that_does_not_fit_is_rejected(torso, said):
 
 @pytest.mark.parametrize(
     ("torso", "said"),
-    [(helpers.Nameless, "^torso: Nameless must return"), (helpers.Batched, "^torso: Batched changes its buffer")],
+    [
+        (helpers.Nameless, "^torso: Nameless must return"),
+        (helpers.Remembering, "^torso: Remembering changes its buffer"),
+    ],
 )
 def test_a_provided_torso_is_not_called_by_the_name_of_the_presets(torso, said):
     with pytest.raises(ConfigError, match=said):

@@ -284,11 +284,23 @@ class Normed(nn.Module):
 
 
 class Batched(Normed):
-    """A torso that keeps running statistics, which would not be shared."""
+    """A torso that keeps running statistics."""
 
     def __init__(self, shape: tuple[int, ...]) -> None:
         super().__init__(shape)
         self.body.append(nn.BatchNorm1d(12))
+
+
+class Remembering(Normed):
+    """A torso that changes a buffer in any mode."""
+
+    def __init__(self, shape: tuple[int, ...]) -> None:
+        super().__init__(shape)
+        self.register_buffer("last", torch.zeros(shape))
+
+    def forward(self, x: torch.Tensor) -> torch.Tensor:
+        self.last = x[0].detach()
+        return self.body(x)
 
 
 class Nameless(nn.Module):

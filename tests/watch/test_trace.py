@@ -82,7 +82,7 @@ def test_a_full_disk_means_no_trace_and_a_line_in_the_log(tmp_path: Path, monkey
 
     monkeypatch.setattr(os, "posix_fallocate", full)
     book, said = timing.Spans(np.zeros(ROW)), []
-    book.keep(tmp_path / "0-0.spans", lambda level, text: said.append((level, text)))
+    book.keep(tmp_path / "0-0.spans", lambda level, text, **fields: said.append((level, text)))
     book.add(C.T_PULL, perf_counter())
     assert said == [("warning", "no trace of this worker, which needs 8 MiB: No space left on device")]
     assert not list(tmp_path.iterdir())

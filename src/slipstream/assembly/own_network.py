@@ -24,12 +24,11 @@ from slipstream.nets.kernels.library import Library
 from slipstream.nets.own.compiled import TracedPolicy
 from slipstream.nets.own.plan import Plan
 from slipstream.nets.own.task import Task
-from slipstream.rollout import Array
+from slipstream.rollout import Array, Environment
 
 if TYPE_CHECKING:
     from torch import nn
 
-    from slipstream.assembly.environment import Described
     from slipstream.nets.policy import Policy
 
 SIGNATURE_TOLERANCE = 0.01
@@ -142,7 +141,7 @@ def check_trainable(run: Run, objects: UserObjects, findings: Json, has_ratio: b
             raise ConfigError(f"network: the parameter {name} of {source.title} {reason}")
 
 
-def get_head(run: Run, env: Described, network: object) -> Head:
+def get_head(run: Run, env: Environment | Description, network: object) -> Head:
     """Return the distribution of the actions, which a network of the user's may bring."""
     return cast(Head, vars(network)["head"]) if run.network else env.head
 

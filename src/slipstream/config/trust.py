@@ -23,6 +23,7 @@ from slipstream.config.files import write_file
 from slipstream.config.named_code import COMPARISON, Code, find_code, list_run_folders
 from slipstream.config.source_files import NETWORK_PAIR
 from slipstream.errors import ConfigError, format_one_line, quote_shell_word
+from slipstream.system.desktop import get_user_id
 from slipstream.system.user_secrets import list_secret_folders, locate_state_folder, obtain_secret, read_secrets
 
 FILE = "seals.json"  # in a run's directory
@@ -189,11 +190,11 @@ def _was_written_here(directory: Path) -> bool:
     The system sets a file's change time, which no archive and no copy can restore. Only for the original log is it the
     time that its last line states.
     """
-    if sys.platform == "win32":  # files have no such time
-        return False
     folders = list_run_folders(directory)
     with suppress(OSError):
-        is_owned = all(path.lstat().st_uid == os.getuid() for folder in folders for path in (folder, *folder.iterdir()))
+        is_owned = all(
+            path.lstat().st_uid == get_user_id() for folder in folders for path in (folder, *folder.iterdir())
+        )
         return is_owned and any(_is_original_log(folder / "log.jsonl") for folder in folders if not folder.is_symlink())
     return False
 

@@ -89,10 +89,15 @@ def read_stored_policy(path: Path) -> Loaded | SavedPolicy:
 
 def read_delivery(policy: Loaded | SavedPolicy) -> Delivery | None:
     """Return what a verdict, or else a validation, has chosen for these weights."""
-    if (verdict := read_verdict(policy)) is not None:
-        return Delivery(verdict.delivery, samples=not verdict.deterministic)
     choice = read_choice(checkpoint.find_run_directory(policy.path))
-    return choice.delivery if choice is not None and choice.weights == identify_weights(policy) else None
+    chosen = choice.delivery if choice is not None and choice.weights == identify_weights(policy) else None
+    verdict = read_verdict(policy)
+    if verdict is None:
+        return chosen
+    is_untested = not verdict.fresh and verdict.delivery == "final"
+    if is_untested and chosen is not None and chosen.samples:
+        return chosen
+    return Delivery(verdict.delivery, samples=not verdict.deterministic)
 
 
 def read_verdict(policy: Loaded | SavedPolicy) -> Verdict | None:

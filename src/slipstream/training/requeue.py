@@ -15,7 +15,7 @@ from slipstream.assembly.stored_program import list_other_settings
 from slipstream.assembly.user_objects import capture_further_modules, name_own_code, separate_large_arguments
 from slipstream.config.argument_values import are_same
 from slipstream.config.files import list_differences, load_config, run_from_dict
-from slipstream.config.request import Request
+from slipstream.config.request import START_FILE, Request
 from slipstream.config.run import Run
 from slipstream.config.user_objects import UserObjects
 from slipstream.config.values import KWARGS, Json, nest_options
@@ -57,12 +57,25 @@ def can_continue(directory: Path) -> bool:
 def find_changes(directory: Path, request: Request) -> Json:
     """Return the first command's options as `resume` takes them: without those that the run has turned into others."""
     old, asked = load_config(directory / "config.yaml"), request.stated
+    _check_same_start(directory, old.init, asked.get("init"))
     decided = {"init", "time_budget", *(("workers", "copies") if old.waits else ())}
     decided |= {name for name in ("workers", "precision") if asked.get(name) in (0, "auto")}
     decided |= {"update"} if asked.get("update") == old.update else set()
     decided |= {name for name, value in asked.items() if is_data_frame(value)}
     whole = {} if request.config is None else {"algorithm": request.config.algorithm, "seed": request.config.seed}
     return whole | {name: value for name, value in asked.items() if name not in decided}
+
+
+def _check_same_start(directory: Path, old: str, asked: object) -> None:
+    """Paths are compared by their last parts, as a project may have been moved."""
+    is_path = isinstance(asked, str | os.PathLike) and bool(asked) and ":" not in Path(asked).name
+    if not is_path or Path(old).name == START_FILE:
+        return
+    if Path(str(asked)).absolute().name != Path(old).name:
+        raise ConfigError(
+            f"init: {directory} has started from {old or 'new weights'}, not from {asked}; give another directory for a "
+            "new run"
+        )
 
 
 def list_repeated_options(first: Request, request: Request) -> list[str]:

@@ -16,6 +16,7 @@ import numpy as np
 from slipstream.assembly.network_source import choose_own_code
 from slipstream.config.files import run_from_dict
 from slipstream.config.machine import use_one_thread
+from slipstream.config.scenario_lists import list_scenarios, refuse_overridden_arguments
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
 from slipstream.envs.core.sync_vector import Copies
@@ -119,6 +120,7 @@ def record_video(
     if not live:
         encoder.check(Path(out) if out else None)
     policy = load(run, env=env, torso=torso, env_kwargs=env_kwargs, base=base)
+    refuse_overridden_arguments("env_kwargs", env_kwargs or {}, list_scenarios(policy.run, policy.objects), False)
     if policy.needs_base:
         find_base(policy.run, policy.objects)
     announce_steps(policy.run, policy.objects, "watch", f"the actions of {episodes} episodes")

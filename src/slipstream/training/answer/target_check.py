@@ -19,12 +19,13 @@ from slipstream.evaluation.players import MakePlayer
 from slipstream.evaluation.validation import open_validation
 from slipstream.planning.learner_kind import find_learner
 from slipstream.policies.policy import exists_once
-from slipstream.store import checkpoint
+from slipstream.store import checkpoint, delivery
 from slipstream.store.run_lock import hold_directory
 from slipstream.system.clock import read_clock
 from slipstream.training.session.context import Context
 from slipstream.training.session.result import Result, from_summary
 from slipstream.training.session.stop_signals import catch_stop_signals
+from slipstream.verdict.decision import Delivery
 from slipstream.verdict.episode import PlayedEpisode, average_repeats, list_completed, list_returns
 from slipstream.verdict.statistics.claims import TOLERATED_FAILURES
 from slipstream.verdict.statistics.feasibility import measure_violation
@@ -89,12 +90,16 @@ class TargetCheck:
         return from_summary(summary, self.result.given)
 
     def _play_players(self, finished: FinishedRun) -> bool:
-        """Sampled actions count only if a verdict follows, as only that delivers them."""
+        """Sampled actions that reach the target are delivered, unless a test chooses otherwise."""
         players = list_own_players(finished)
         if self._reaches_target(finished, players[DETERMINISTIC]):
             return True
         may_sample = finished.run.verdict and find_learner(finished.run.algorithm).samples_actions
-        return bool(may_sample and SAMPLED in players and self._reaches_target(finished, players[SAMPLED]))
+        if not (may_sample and SAMPLED in players and self._reaches_target(finished, players[SAMPLED])):
+            return False
+        choice = delivery.Choice(delivery.identify_weights(finished.loaded), Delivery(samples=True), finished.run.seed)
+        delivery.write_choice(finished.directory, choice)
+        return True
 
     def _reaches_target(self, finished: FinishedRun, make: MakePlayer) -> bool:
         most = max(MIN_EPISODES, finished.run.target_window)
