@@ -292,6 +292,7 @@ PARSED = (
     "net.background",
     "net.sparse",
     "net.is-own-recurrent",
+    "is-behind-vec-normalize",
     "compile",
     "split.double-buffer",
     "agent-id",

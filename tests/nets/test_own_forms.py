@@ -15,6 +15,7 @@ from torch import Tensor, nn
 from torch import distributions as td
 
 from slipstream.config.options import Net
+from slipstream.envs.core.spaces import is_image
 from slipstream.errors import ConfigError
 from slipstream.nets.copies import copy_module
 from slipstream.nets.distributions import Head, sample
@@ -38,7 +39,7 @@ def make_task(space: Any = None, numbers: int = 0, by_value: bool = False) -> Ta
     head = Head("gaussian", (1,) * numbers) if numbers else Head("categorical", (3,))
     actions = spaces.Box(-1, 3, (numbers,)) if numbers else spaces.Discrete(3)
     units = np.ones(numbers, np.float32), np.full(numbers, 2, np.float32)
-    return Task(space, actions, shape, space.dtype == np.uint8, False, head, by_value, *units)
+    return Task(space, actions, shape, is_image(space), False, head, by_value, *units)
 
 
 def examine(source: Any, task: Task) -> dict[str, Any]:
@@ -93,6 +94,28 @@ def mask_logits(self: Any, x: Tensor, action_mask: Tensor) -> Any:
     return self.actor(x).masked_fill(~action_mask, -torch.inf), self.critic(x)
 
 
+def mask_forbidden_logits(self: Any, x: Tensor, mask: Tensor) -> Any:
+    return self.actor(x).masked_fill(mask, -1e9), self.critic(x)
+
+
+def add_to_probabilities(self: Any, x: Tensor) -> Any:
+    return self.actor(x).softmax(1) + 1e-4, self.critic(x)
+
+
+def add_loss_in_training(self: Any, x: Tensor) -> Any:
+    return name_outputs(self, x) | ({"loss": self.critic(x).square()} if self.training else {})
+
+
+class CellQ(nn.Module):
+    def __init__(self) -> None:
+        super().__init__()
+        self.cell, self.head = nn.LSTMCell(4, 16), nn.Linear(16, 3)
+
+    def forward(self, x: Tensor, state: Any) -> Any:
+        state = self.cell(x, state)
+        return self.head(state[0]), state
+
+
 def read_mask(self: Any, x: Tensor, action_mask: Tensor) -> Any:
     return self.actor(x), self.critic(x) * action_mask.sum(1, keepdim=True)
 
@@ -113,6 +136,10 @@ IMAGES, CHANNELS_LAST = (make_task(spaces.Box(0, 255, shape, np.uint8)) for shap
         (with_forward(name_outputs), DISCRETE, "returns a value, logits", ""),
         (with_forward(take_one_row), DISCRETE, "one at a time", "takes no batch"),
         (with_forward(mask_logits), DISCRETE, "and a mask", "invert"),
+        (with_forward(mask_forbidden_logits), DISCRETE, "and a mask", "masked_fill"),
+        (with_forward(add_to_probabilities), DISCRETE, "returns probabilities", "add"),
+        (own.RecurrentQ, BY_VALUE, "returns Q-values, its state [B, 16]", "gru_cell"),
+        (CellQ, BY_VALUE, "returns Q-values, its state", "a recurrent Q-network"),
         (WithSpread, CONTINUOUS, "means, variances, a value", "softplus"),
         (own.Clamped, DISCRETE, "returns logits", "clamp in the forward"),
         (own.Dropped, DISCRETE, "returns logits", "the layer actor.2 (Dropout)"),
@@ -192,6 +219,7 @@ def keep_own_state(self: Any, x: Tensor) -> Any:
     ("source", "task", "problem"),
     [
         (Nameless, make_task(numbers=1), "do not tell the mean from the value"),
+        (with_forward(add_loss_in_training), DISCRETE, "computes its loss only in one mode"),
         (with_forward(read_mask), DISCRETE, "uses its mask for more than ruling out"),
         (with_forward(lambda self, x: {"logit": self.actor(x)}), DISCRETE, "did you mean 'logits'"),
         (with_forward(lambda self, x: {"probs": self.actor(x), "value": self.critic(x)}), DISCRETE, "do not sum to 1"),
@@ -257,6 +285,23 @@ def pass_hidden(self: Any, x: Tensor) -> Any:
     return own.Separate.forward(self, self.hidden[0](x))
 
 
+class Moments:
+    def __init__(self) -> None:
+        self.mean = np.zeros(4, np.float32)
+
+    def update(self, x: np.ndarray) -> None:
+        self.mean = x.mean(0)
+
+
+def standardize(self: Any, x: Tensor) -> Any:
+    return own.Separate.forward(self, x - torch.from_numpy(self.moments.mean))
+
+
+def warm_up(self: Any, x: Tensor) -> Any:
+    self.calls += 1
+    return own.Separate.forward(self, x if self.calls < 1_000 else 2 * x)
+
+
 def project(self: Any, x: Tensor) -> Any:
     return own.Separate.forward(self, x * self.factors)
 
@@ -267,6 +312,8 @@ def project(self: Any, x: Tensor) -> Any:
         (pass_hidden, lambda: {"hidden": [nn.Linear(4, 4)]}, "hidden[0] is not registered"),
         (pass_hidden, lambda: {"hidden": {0: nn.LayerNorm(4)}}, "hidden[0] is not registered"),
         (project, lambda: {"factors": torch.randn(4)}, "factors is drawn anew"),
+        (standardize, lambda: {"moments": Moments()}, "moments keeps statistics"),
+        (warm_up, lambda: {"calls": 0}, "calls changes with each call"),
         (project, lambda: {"factors": torch.ones(4), "unused": torch.randn(4)}, ""),
     ],
 )
@@ -274,6 +321,27 @@ def test_what_the_state_dict_would_lose_is_named(forward: Any, make_attributes: 
     found = examine(lambda: add_to(with_forward(forward)(4, 3), **make_attributes()), DISCRETE)["problem"]
     assert found.startswith(problem)
     assert bool(found) == bool(problem)
+
+
+def test_an_initial_state_of_another_name_is_not_ignored() -> None:
+    source = type("Mine", (own.RecurrentQ,), {"init_hidden": lambda self: torch.ones(1, 16)})
+    assert examine(source, BY_VALUE)["problem"].startswith("init_hidden gives a state that is not zero")
+
+
+def test_a_module_gets_its_own_copy_of_the_true_observations() -> None:
+    seen = []
+
+    def scale_in_place(self: Any, x: Any) -> Any:
+        seen.append(x["board"].max().item())
+        x["board"] /= 10
+        return own.Separate.forward(self, x["board"].flatten(1))
+
+    task = make_task(spaces.Dict(board=spaces.Box(0, 10, (2, 2), np.uint8)))
+    source = lambda: with_forward(scale_in_place)(4, 3)  # noqa: E731
+    policy = OwnPolicy(make_module(source, task, 0, "Mine"), task, Form(**examine(source, task)["form"]), Net())
+    obs = torch.full((1, 1, 4), 5.0)
+    policy(obs, torch.zeros(1, 0), torch.ones(1, 1, dtype=torch.bool))
+    assert seen[-1] == obs.max() == 5
 
 
 def test_a_parameter_without_a_gradient_is_named() -> None:

@@ -51,6 +51,14 @@ def is_other_environment(stored: Json, env: object) -> bool:
     return has_other_code or stored.get("keywords", {}) != given.get("keywords", {})
 
 
+def is_other_instance(directory: Path, env: object) -> bool:
+    """Tell whether an environment object differs from the one with which a stored run was last trained."""
+    stored: Json = {}
+    with suppress(OSError, ValueError, LookupError):
+        stored = read_segments(directory)[-1]["identity"]
+    return fingerprints_differ(stored.get("settings"), identify_environment(env).get("settings"))
+
+
 def list_new_keywords(directory: Path, run: Run, env: object) -> Json:
     """List the keywords of a partial that a stored run has not been trained with, as far as that is known."""
     if not isinstance(env, functools.partial):

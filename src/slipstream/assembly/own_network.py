@@ -15,7 +15,7 @@ from slipstream.assembly.network_source import ROLES, NetworkSource, PairSource,
 from slipstream.config.arguments import External
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
-from slipstream.envs.core.spaces import find_bounded_components, get_action_range
+from slipstream.envs.core.spaces import find_bounded_components, get_action_range, is_image
 from slipstream.envs.description import Description
 from slipstream.errors import ConfigError, abbreviate_value, format_one_line
 from slipstream.nets.distributions import Head
@@ -61,6 +61,7 @@ def describe_task(run: Run, env: Description) -> Task:
     observations = env.observation_space
     if env.team is not None and (observations.shape or ()) != tuple(group.shape):
         observations = spaces.Box(-np.inf, np.inf, group.shape)
+    entries = observations.spaces if isinstance(observations, spaces.Dict) else {}
     return Task(
         observations,
         actions,
@@ -71,6 +72,7 @@ def describe_task(run: Run, env: Description) -> Task:
         by_value=is_value_based(run),
         middle=middle.astype(np.float32),
         stretch=stretch.astype(np.float32),
+        images=tuple(name for name, leaf in entries.items() if is_image(leaf)),
     )
 
 

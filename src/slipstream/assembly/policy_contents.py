@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import re
 from collections.abc import Callable
 from dataclasses import replace
@@ -13,13 +14,14 @@ from slipstream.assembly.network_source import NetworkSource, shorten_network_na
 from slipstream.assembly.user_objects import locate_callables, resolve_environment
 from slipstream.config import arguments
 from slipstream.config.files import run_from_dict, run_to_dict
-from slipstream.config.private_values import ask_for_hidden_arguments
+from slipstream.config.private_values import PRIVATE, ask_for_hidden_arguments
 from slipstream.config.registry import shorten_name
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.source_files import drop_folder
 from slipstream.config.user_objects import ControllerSample
 from slipstream.envs import factories, registry
 from slipstream.envs.core import registrations
+from slipstream.envs.core.instances import Instance
 from slipstream.envs.families.multi_agent import pettingzoo_envs
 from slipstream.errors import ConfigError
 from slipstream.nets.pieces import Piece
@@ -27,6 +29,10 @@ from slipstream.nets.policy_file import LEFT_OUT, OPTIONS, PolicyFile
 from slipstream.rollout import Array
 
 WHOLE = "network "  # begins `custom_torso` where that is a whole network
+BEHIND_VEC_NORMALIZE = (
+    "was trained behind VecNormalize, whose statistics it lacks; use `predict` of slipstream.sb3 with that wrapper, or "
+    "train with options={'normalize_observations': True} in its place"
+)
 # Names that only select an environment of an installed library; any other with a colon may import a module.
 REGISTERED = re.compile(
     rf"[^:]*|(openspiel|envpool|gymnax|jaxmarl):[^:]*|pettingzoo:({'|'.join(pettingzoo_envs.FAMILIES)})/\w+_v\d+"
@@ -54,6 +60,10 @@ def collect_policy_contents(
         moments=moments.copy(),
         env=drop_folder(run.env).rpartition("/")[2] if registry.is_python(run.env) and ":" in run.env else run.env,
         env_kwargs=config["env_kwargs"] if stored else None,
+        env_arguments={
+            name: PRIVATE if isinstance(value, arguments.External) else config["env_kwargs"][name]
+            for name, value in run.env_kwargs.items()
+        },
         custom_torso=custom,
     )
     make_policy_kind(run).store(file, objects)
@@ -71,6 +81,12 @@ class NotIncluded:
             f"{self.path} was trained on {self.__name__!r}, and a policy file runs no code that it names; give the "
             "environment as env= in Python, or with --env"
         )
+
+
+def _is_same_class(env: object, name: str) -> bool:
+    """Tell whether the user has given the class or function of training, which takes the arguments of training."""
+    given = env if isinstance(env, str) else registry.get_env_name(env)
+    return not isinstance(env, Instance) and given.rpartition(":")[2] == name.rpartition(":")[2]
 
 
 def restore_run(file: PolicyFile, path: Path, env: object, torso: Callable[..., Any] | None) -> tuple[Run, UserObjects]:
@@ -100,6 +116,13 @@ def restore_run(file: PolicyFile, path: Path, env: object, torso: Callable[..., 
     given = registry.find(env) if isinstance(env, str) else resolve_environment(env, borrow=bool(run.exclusive))
     if given is not None and given != run.env:  # the arguments were those of the other environment
         run = replace(run, env_kwargs={})
+    if given is not None and not by_name and _is_same_class(given, name):
+        taken = arguments.decode(file.env_arguments or file.env_kwargs or {})
+        bound = given.keywords if isinstance(given, functools.partial) else {}
+        kwargs = {key: value for key, value in taken.items() if key not in bound}
+        if any(isinstance(value, arguments.External) for value in kwargs.values()):
+            raise ConfigError(f"{path}: not a valid policy file (env_kwargs name other files)")
+        run = replace(run, env_kwargs=ask_for_hidden_arguments(kwargs))
     objects = UserObjects(
         given or (None if by_name else NotIncluded(path, name)), torso, registrations.list_user_registrations()
     )

@@ -40,6 +40,8 @@ def describe_program_settings(objects: UserObjects, envs: list[object]) -> Json:
     layers = [layer for env in envs for layer in list_layers(env)]
     variables = list_read_variables(find_reached_code([objects.env, *layers]))
     program: Json = {"values": describe_settings(objects.module_state) | describe_variables(variables)}
+    if unset := [name for name in variables if name not in os.environ and not PLACE.search(name.upper())]:
+        program["unset"] = unset
     program["code"] = compute_code_checksum(envs)
     if objects.module_state is not None and program["values"]:
         program["origin"] = objects.module_state.origin

@@ -27,7 +27,7 @@ from slipstream.assembly.network import can_shard
 from slipstream.assembly.normalization import get_moment_sizes
 from slipstream.assembly.own_network import check_same_network, check_trainable, get_findings
 from slipstream.assembly.pipeline import has_probability_ratio
-from slipstream.assembly.policy_contents import WHOLE
+from slipstream.assembly.policy_contents import BEHIND_VEC_NORMALIZE, WHOLE
 from slipstream.assembly.program_settings import describe_program_settings
 from slipstream.assembly.run_parts import RunParts
 from slipstream.config.run import Run, UserObjects
@@ -110,6 +110,8 @@ def _take_source_policy(run: Run, setup: Setup, flat: FlatNetwork) -> None:
     """Start from the weights that `init` names, and keep a copy of them in the run's directory."""
     trained = source.read(run.init, setup.directory)
     described = description.describe(setup.env)
+    if trained.options.get("is_behind_vec_normalize") and setup.objects.stand_in is None:
+        raise ConfigError(f"init: {run.init} {BEHIND_VEC_NORMALIZE}")
     if trained.custom_torso.startswith(WHOLE) != bool(run.network):
         own = f"has the {trained.custom_torso}; give it as network="
         raise ConfigError(f"init: {run.init} {'has a built-in network; leave out network=' if run.network else own}")

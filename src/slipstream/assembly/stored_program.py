@@ -224,4 +224,5 @@ def list_other_settings(record: Json, state: ModuleState | None) -> list[str]:
     if "code" not in record:  # nothing is known of them
         return []
     variables = [name.removeprefix(VARIABLE) for name in record["values"] if name.startswith(VARIABLE)]
-    return list_changed_settings(record["values"], describe_settings(state) | describe_variables(variables))
+    added = [VARIABLE + name for name in record.get("unset", ()) if name in os.environ]
+    return list_changed_settings(record["values"], describe_settings(state) | describe_variables(variables)) + added

@@ -150,6 +150,8 @@ class Run:
     forward: str = option("", needs=(HAS_OWN_NETWORK,))
     """A function that takes your network and its inputs, and returns the outputs by name: `file.py:NAME`, or in Python
     the function. It replaces the network's own `forward`; for sac, td3 and tqc, the actor's."""
+    is_behind_vec_normalize: bool = option(False, documented=False, in_policy=True)
+    """The policy is of `slipstream.sb3`, and has got the observations of the script's `VecNormalize`."""
     own_torso: str = option("", documented=False)
     """The name of what `torso=` was given, so that this configuration trains no other network."""
     base: str = option(

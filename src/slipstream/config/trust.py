@@ -67,7 +67,10 @@ def note_passed_code(*things: object) -> None:
         elif isinstance(thing, str) and (pair := NETWORK_PAIR.fullmatch(thing)):
             note_passed_code(*pair.groups())
         elif isinstance(thing, str):
-            _passed.add(re.sub(r"^.+\.py(?=:|$)", lambda path: os.path.realpath(os.path.expanduser(path[0])), thing))
+            name = re.sub(r"^.+\.py(?=:|$)", lambda path: os.path.realpath(os.path.expanduser(path[0])), thing)
+            _passed.add(name)
+            if os.path.dirname(name) == os.path.realpath(os.getcwd()):  # a run may name that file as a module
+                _passed.add(os.path.basename(name).replace(".py:", ":"))
         elif thing is not None:
             defined = thing if inspect.isfunction(thing) or inspect.isclass(thing) else type(thing)
             _passed.add(f"{defined.__module__}:{defined.__qualname__}")

@@ -344,6 +344,7 @@ class TrainOptions(TypedDict, total=False):
     has_one_seed: bool
     one_per_process: bool
     processes_per_worker: int
+    is_behind_vec_normalize: bool
     own_torso: str
     finds_gains: bool | None
     teacher: Literal["controller", "log"] | None

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any
 
+from slipstream.envs.controller_parameters import find_holders
 from slipstream.envs.controllers import ControlledEpisode, Situation
 from slipstream.envs.core.open_envs import OPEN
 from slipstream.envs.core.reachable import Reachable, name_path
@@ -28,8 +29,20 @@ def find_shared_change(
         ControlledEpisode(controller, decoder, parameters={name: value}).ask(situation)
 
     simulators = [*OPEN.values(), situation.env]
+    if place := _find_shared_holder(ControlledEpisode(controller, decoder).begin(situation), name, simulators):
+        return place
     # A controller may note its last action anywhere, as long as no simulator can read it there.
     return _find_change(begin, [*simulators, controller], values) or _find_change(act, simulators, values)
+
+
+def _find_shared_holder(instance: object, name: str, simulators: list[object]) -> str:
+    """Name a value that lies in an object of the simulator's, whose code reads it too."""
+    holders, key = find_holders(instance, name)
+    if len(holders) < 2:
+        return ""
+    reached = Reachable(simulators)
+    paths = [path for path, place in reached.places.items() if place.value is holders[-1]]
+    return f"{name_path(paths[0])}.{key}" if paths and key in reached.texts | reached.identifiers else ""
 
 
 def _find_change(use: Callable[[object], None], roots: list[object], values: Sequence[object]) -> str:

@@ -147,6 +147,8 @@ def is_trial(finished: FinishedRun, steps: int) -> bool:
     run = finished.run
     if run.against or run.base or run.teacher or run.scenarios or run.metrics or run.constraints:
         return False
+    if finished.peak is not None:  # only a test delivers it
+        return False
     updates = finished.state["version"] * steps / max(1, finished.state["steps"])
     return steps < MIN_JUDGED_STEPS and updates < MIN_JUDGED_UPDATES
 

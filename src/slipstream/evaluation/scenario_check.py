@@ -115,7 +115,11 @@ def _list_read_options(env: Any, index: int, known: set[str], scheduler: Schedul
     scenario, seed = env.open_scenario(index)
     options = _WatchedOptions(copy_argument(scenario.options))
     options.asked = asked = set[str]()
-    env.reset_with_options(seed, options)
+    try:
+        env.reset_with_options(seed, options)
+    except USER_ERRORS:  # it may take only a plain dictionary, as to copy or to save it
+        env.reset_with_options(seed, copy_argument(scenario.options))
+        asked.add(EVERY_KEY)
     is_copied = EVERY_KEY in asked  # which may ask for each key
     unread = {key for key in scenario.options if is_copied or str(key) not in asked}
     for key in () if is_copied else unread:

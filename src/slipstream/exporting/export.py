@@ -9,6 +9,8 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+import numpy as np
+
 from slipstream.assembly.network_source import choose_own_code
 from slipstream.config.machine import use_one_thread
 from slipstream.config.source_files import hide_folder
@@ -163,6 +165,7 @@ def export(
 
     kind = formats.check(format)
     policy = policy.choose_network()
+    policy.rng = np.random.default_rng(policy.run.seed)  # so that the verification repeats
     if reason := explain_lack_of_module(policy):
         raise ConfigError(f"{Path(run)}: {reason}")
     samples = not (policy.deterministic if deterministic is None else deterministic)

@@ -140,7 +140,7 @@ class ActorCritic(Policy):
             x = self.torso.inputs(obs).float()
         else:
             with torch.set_grad_enabled(torch.is_grad_enabled() and not frozen):
-                x = self.encoder(obs)
+                x = self.encoder(obs.clone() if self.own_torso else obs)
         return torch.cat([x, action], -1)
 
     def _run_critics(self, layers: Layers, inputs: Tensor) -> Tensor:

@@ -180,6 +180,7 @@ class Policy(nn.Module):
         return (params.view(T, B, -1), value.view(T, B)), state
 
     def _run_torso(self, name: str, flat: Tensor) -> Tensor:
+        flat = flat.clone() if self.own_torso else flat  # the user's may change it in place
         run = self.compiled.get(name) if torch.is_grad_enabled() else None
         torso: Callable[[Tensor], Tensor] = run or getattr(self, name)
         if torch.is_grad_enabled() or flat.dim() < 3 or len(flat) <= IMAGES_PER_PASS:

@@ -85,6 +85,7 @@ class PolicyFile:
         base_sample: the fields of the `ControllerSample` of a policy with `base`.
         design: the arrays of the linear model on which a regulator rests, in the copy that a run starts from.
         signature: some outputs of a whole network of the user's, by which another one is refused.
+        env_arguments: those of an environment that the user must give again, with placeholders likewise.
     """
 
     options: Json
@@ -101,6 +102,7 @@ class PolicyFile:
     base_sample: Json | None = None
     design: Arrays = field(default_factory=dict)
     signature: list[float] = field(default_factory=list)
+    env_arguments: Json = field(default_factory=dict)
 
     def write(self, path: Path) -> None:
         """Write it atomically; of existing files, only a policy file is replaced.
@@ -114,6 +116,7 @@ class PolicyFile:
         values = {name: value for name, value in vars(self).items() if name not in ("weights", "moments", "design")}
         values = {MARKER: FORMAT, **values, "usage": vars(self.usage), "order": list(self.weights)}
         values["env_kwargs"] = self.env_kwargs and hide_arguments(self.env_kwargs)
+        values["env_arguments"] = hide_arguments(self.env_arguments)
         values["options"] = self.options | {"network_kwargs": hide_arguments(self.options.get("network_kwargs", {}))}
         values["base_sample"] = self.base_sample and _drop_private_steps(self.base_sample)
         arrays = {PREFIX + name: array for name, array in self.weights.items()} | {"moments": self.moments}

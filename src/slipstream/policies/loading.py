@@ -14,7 +14,8 @@ import numpy as np
 from slipstream.assembly import store_contents
 from slipstream.assembly.environment import find_spare_index
 from slipstream.assembly.network_source import choose_own_code
-from slipstream.assembly.policy_contents import restore_run
+from slipstream.assembly.policy_contents import BEHIND_VEC_NORMALIZE, restore_run
+from slipstream.assembly.stored_program import restore_program
 from slipstream.assembly.user_objects import drop_foreign_arguments, load_user_objects, override_env_kwargs
 from slipstream.assembly.withheld_code import replace_environment, withhold_code
 from slipstream.config.env_indices import assign_env_indices
@@ -69,7 +70,11 @@ def load(
     """
     note_passed_code(env, torso, network, forward, base)
     torso = choose_own_code(torso, network, forward)
-    policy = _load_policy(run, which, env, torso, env_kwargs, imports_base=check_base and base is None)
+    policy = read_policy(run, which, env, torso, env_kwargs, imports_base=check_base and base is None)
+    if policy.run.is_behind_vec_normalize:
+        raise ConfigError(f"{os.fspath(run)} {BEHIND_VEC_NORMALIZE}")
+    if not policy.deterministic:  # else a program that loads it for each decision would always draw the same
+        policy.rng = np.random.default_rng()
     if base is not None:
         if not policy.run.base:
             raise ConfigError(f"base: {os.fspath(run)} was trained without one, so it corrects no controller")
@@ -77,18 +82,28 @@ def load(
             raise ConfigError(f"base: {abbreviate_value(base)} is not a controller")
         policy.objects = replace(policy.objects, base=bind_controller(import_controller(base), policy.objects.env))
     if check_base:
-        policy.kind.check_controller(policy.objects, policy.description, policy.usage)
+        _check_controller(policy)
     return policy
 
 
-def _load_policy(
+def _check_controller(policy: Policy) -> None:
+    """The controller may read a setting that the run's program has made."""
+    try:
+        policy.kind.check_controller(policy.objects, policy.description, policy.usage)
+    except ConfigError:
+        restore_program(policy.run, policy.objects)
+        policy.kind.check_controller(policy.objects, policy.description, policy.usage)
+
+
+def read_policy(
     run: str | os.PathLike[str],
-    which: str,
-    env: object,
-    torso: Callable[..., Any] | None,
-    env_kwargs: dict[str, Any] | None,
-    imports_base: bool,
+    which: str = "",
+    env: object = None,
+    torso: Callable[..., Any] | None = None,
+    env_kwargs: dict[str, Any] | None = None,
+    imports_base: bool = True,
 ) -> Policy:
+    """Read a policy as `load` does, without checking what it needs in order to act."""
     if not isinstance(run, str | os.PathLike):
         raise ArgumentError(f"run: {type(run).__name__} is neither a run's directory nor the result of train")
     if policy_file.is_policy_file(Path(run)):

@@ -57,8 +57,7 @@ from slipstream.policies.resizing import ResizedPolicies
 from slipstream.policies.zero_correction import ADVICE, BEST_NETWORK, NO_CORRECTION, make_zero_correction
 from slipstream.rollout import Array, Environment
 from slipstream.store import checkpoint
-from slipstream.store.delivery import TUNED_VALUES, read_delivery, read_verdict
-from slipstream.verdict.decision import Delivery
+from slipstream.store.delivery import TUNED_VALUES, delivers_samples, read_verdict
 from slipstream.verdict.tuning import restore_containers
 from slipstream.warning import warn
 
@@ -581,7 +580,7 @@ def _read_usage(run: Run, loaded: checkpoint.Loaded | checkpoint.SavedPolicy) ->
     """Gather what a run's checkpoint and its verdict say about the use of the policy."""
     if isinstance(usage := loaded.state.get("usage"), Usage):  # of a policy file
         return usage
-    samples = (read_delivery(loaded) or Delivery()).samples
+    samples = delivers_samples(loaded)
     longest = 0 if run.time_limit else max(loaded.state.get("lengths", ()), default=0)
     follows_base = bool(loaded.state.get("follows_base"))
     environments = run.worker_count * run.copies

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 import os
 import sys
 import tempfile
@@ -122,6 +123,8 @@ class Learning:
         model, callbacks, started = self.model, self.callbacks, False
         batch = model._get_rollout_length() * model.n_envs
         end = model.num_timesteps - -steps // batch * batch
+        if model.tensorboard_log is not None:  # two threads that import it at once may deadlock
+            importlib.import_module("tensorboard.summary.writer.record_writer")
 
         def open_environments(job: Any) -> ScriptEnvironments:
             nonlocal started

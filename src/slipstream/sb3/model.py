@@ -30,7 +30,7 @@ from slipstream.examination.planning import make_plan
 from slipstream.nets.policy_file import PolicyFile
 from slipstream.planning.completion import complete_run
 from slipstream.planning.devices import list_working_gpus
-from slipstream.policies.loading import load, make_untrained_policy
+from slipstream.policies.loading import make_untrained_policy, read_policy
 from slipstream.policies.policy import Policy
 from slipstream.sb3 import callbacks, original, saving
 from slipstream.sb3.frozen import FrozenParameters
@@ -191,6 +191,8 @@ class Model:
         options |= {"target_window": self.stats_window_size, "watch.tensorboard": self.tensorboard_log is not None}
         options |= {"exclusive": False, "verdict": False, "workers": 1, "copies": self.n_envs}
         options |= {"action_masks": self._masks, "only_mask_method": self._masks}
+        if (wrapper := self.get_vec_normalize_env()) is not None and wrapper.norm_obs:
+            options["is_behind_vec_normalize"] = True
         if frozen := self._list_frozen():
             options["net.frozen"] = frozen
         for name, schedule in (
@@ -237,7 +239,9 @@ class Model:
             if self._progress is not None:
                 self._policy = self._progress.policy()
             else:
-                self._policy = make_untrained_policy(*self._make_config()) if self.result is None else load(self.result)
+                self._policy = (
+                    make_untrained_policy(*self._make_config()) if self.result is None else read_policy(self.result)
+                )
             self._checksum = crc32(self._policy._flat.weights.data)
         self.policy.take_changes(self._policy)
         return self._policy
@@ -497,7 +501,7 @@ class Model:
         if saved.description is None:
             made._take(saved)
         else:
-            made._policy = load(file, torso=made._translate_network(stored)[1])
+            made._policy = read_policy(file, torso=made._translate_network(stored)[1])
         return made
 
 

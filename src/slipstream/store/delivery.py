@@ -28,6 +28,7 @@ from slipstream.verdict.summary import Case
 VERDICT_FILE = "verdict.json"
 RECORD_FILE = "test-record.json"  # the inputs of that verdict, and its decision
 CHOICE_FILE = "choice.json"
+LATER_WEIGHTS = "later"  # in a `Choice` that a resumed run has inherited
 PROOF_FOLDER = "proof"
 PROOF = f"{PROOF_FOLDER}/policy.safetensors"  # the policy that has beaten the controller of `base`, with its verdict
 FILES = VERDICT_FILE, RECORD_FILE, CHOICE_FILE, PROOF_FOLDER
@@ -240,6 +241,26 @@ def _name_former_proof(proven: SavedPolicy) -> Path:
     stem = f"{proven.path.stem}-{proven.state['steps']}"
     stems = itertools.chain([stem], (f"{stem}-{number}" for number in itertools.count(2)))
     return next(path for path in map(proven.path.with_stem, stems) if not path.exists())
+
+
+def keep_sampling(directory: Path) -> None:
+    """Before a run is trained further, note that its policy samples, which then holds until a test decides again."""
+    with suppress(ConfigError):
+        loaded = checkpoint.load_newest(directory)
+        choice = read_choice(directory)
+        samples = delivers_samples(loaded)
+        if samples or (choice is not None and choice.weights == LATER_WEIGHTS):
+            seed = loaded.state["config"]["seed"] if choice is None else choice.seed
+            write_choice(directory, Choice(LATER_WEIGHTS, Delivery(samples=samples), seed))
+
+
+def delivers_samples(policy: Loaded | SavedPolicy) -> bool:
+    """Tell whether a policy is delivered with sampled actions."""
+    verdict = read_verdict(policy)
+    choice = read_choice(checkpoint.find_run_directory(policy.path))
+    if choice is not None and choice.weights == LATER_WEIGHTS and (verdict is None or not verdict.fresh):
+        return choice.delivery.samples
+    return (read_delivery(policy) or Delivery()).samples
 
 
 def secure_proof(directory: Path) -> None:

@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from slipstream.assembly.env_identity import list_new_keywords
+from slipstream.assembly.env_identity import is_other_instance, list_new_keywords
 from slipstream.assembly.stored_program import require_same_settings
 from slipstream.assembly.user_objects import (
     capture_modules,
@@ -58,6 +58,8 @@ def restore_objects(
     objects = load_user_objects(run, env, torso, bool(options.exclusive))
     if env is not None:
         _require_same_environment(options, objects)
+        if is_other_instance(directory, objects.env):
+            raise ConfigError("env: this object has other settings or wrappers than the run's; `eval` plays any")
         for name in list_new_keywords(directory, options, objects.env):
             raise ConfigError(f"env: the partial has another {name} than the run had; `eval` plays any environment")
     objects = _restore_opponents(options, objects, base, against)

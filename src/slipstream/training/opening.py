@@ -57,7 +57,7 @@ from slipstream.policies.corrected import check_same_base
 from slipstream.processes.launcher import Launcher, reclaim
 from slipstream.processes.simulator_pool import close_pool, find_open_pool, find_pool, open_pool
 from slipstream.store import checkpoint
-from slipstream.store.delivery import secure_proof
+from slipstream.store.delivery import keep_sampling, secure_proof
 from slipstream.store.run_lock import hold_directory
 from slipstream.training import requeue
 from slipstream.training.answer.conclusion import format_ending, store_allotment
@@ -274,6 +274,7 @@ def reopen_run(
     note_passed_code(env, torso, settings)
     require_trust(directory)
     secure_proof(directory)
+    keep_sampling(directory)
     settings.pop("own_torso", None)
     torso = choose_own_code(torso, settings.pop("network", None), settings.pop("forward", None))
     given = UserObjects()

@@ -73,8 +73,8 @@ def _check_same_start(directory: Path, old: str, asked: object) -> None:
         return
     if Path(str(asked)).absolute().name != Path(old).name:
         raise ConfigError(
-            f"init: {directory} has started from {old or 'new weights'}, not from {asked}; give another directory for a "
-            "new run"
+            f"init: {directory} has started from {old or 'new weights'}, not from {asked}; a new run needs "
+            "another directory"
         )
 
 

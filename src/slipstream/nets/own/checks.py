@@ -126,6 +126,17 @@ def check_training_mode(module: nn.Module, form: Form, task: Task) -> str:
     return ""
 
 
+def check_loss(module: nn.Module, form: Form, task: Task) -> str:
+    """Some algorithms learn in `eval()` mode, so an auxiliary loss must be there in both modes."""
+    obs, state = draw_observations(task, ROWS), draw_state(module, form, ROWS)
+    has_loss = []
+    for is_training in (False, True):
+        with use_mode(module, is_training), torch.enable_grad():
+            loss = dict(call_named(module, form, task, obs, state)).get("loss")
+        has_loss.append(isinstance(loss, Tensor) and loss.requires_grad)
+    return "" if has_loss[0] == has_loss[1] else "computes its loss only in one mode; do so whatever self.training is"
+
+
 def check_mask(module: nn.Module, form: Form, task: Task) -> str:
     """The module gets a mask that allows everything, so the mask must do nothing but rule out actions."""
     if form.mask is None:

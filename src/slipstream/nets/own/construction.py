@@ -27,7 +27,7 @@ OF_INPUTS = (
     "num_inputs n_inputs n_observations obs_dim obs_size state_dim state_size s_dim input_dim in_channels n_obs in_dim "
     "observation_dim observation_size input_size in_features num_obs num_actor_obs num_critic_obs"
 )
-OF_SHAPE = "shape obs_shape observation_shape input_shape state_shape"
+OF_SHAPE = "shape obs_shape observation_shape input_shape input_dims state_shape"
 OF_OUTPUTS = (
     "num_actions n_actions action_dim act_dim action_size a_dim num_outputs n_outputs output_dim act_size n_acts "
     "output_size out_features out_dim"

@@ -57,16 +57,10 @@ def draw_unbounded_observations(task: Task, rows: int) -> Tensor:
         return torch.eye(task.shape[0])[np.arange(rows) % task.shape[0]]
     if not task.has_bytes:
         return torch.from_numpy(rng.standard_normal((rows, *task.shape), np.float32))
-    space = task.observation_space
-    low, high = (int(space.low.max()), int(space.high.min())) if isinstance(space, spaces.Box) else (0, 255)
     drawn = rng.integers(256, size=(rows, *task.shape), dtype=np.uint8)
     if len(task.shape) == 3:
         drawn[1::2, :, : task.shape[1] // 2] = drawn[0, :, : task.shape[1] // 2]
-    return torch.from_numpy(drawn) if task.ignores_bounds else torch.from_numpy(_fold_bytes(drawn, low, high))
-
-
-def _fold_bytes(drawn: Array, low: int, high: int) -> Array:
-    return np.asarray(low + drawn.astype(int) % (max(high - low, 0) + 1), np.uint8)
+    return torch.from_numpy(drawn)
 
 
 def _draw_encoded(space: spaces.Space[object], rows: int, rng: np.random.Generator, is_part: bool) -> Array | None:
@@ -83,7 +77,7 @@ def _draw_encoded(space: spaces.Space[object], rows: int, rng: np.random.Generat
     if not isinstance(space, spaces.Box):
         return None
     low, high = (bound.ravel().astype(np.float64) for bound in (space.low, space.high))
-    if is_part and space.dtype == np.uint8 and len(space.shape) > 1:
+    if is_part and space.dtype == np.uint8 and (high - low == 255).all():
         return rng.uniform(low, high, (rows, len(low))).round() / 255
     first = np.clip(-SPAN / 2, low, np.maximum(low, high - SPAN))
     drawn = rng.uniform(first, np.minimum(high, first + SPAN), (rows, len(low)))

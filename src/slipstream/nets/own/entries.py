@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -77,6 +78,13 @@ def has_forward(module: nn.Module) -> bool:
     return is_defined and bool(inspect.signature(module.forward).parameters)
 
 
+def _takes_one_argument(method: Any) -> bool:
+    with suppress(TypeError):
+        inspect.signature(method).bind(None)
+        return True
+    return False
+
+
 def list_entries(module: nn.Module, task: Task) -> list[str]:
     """List the ways into a module, in the order in which they are tried."""
     if task.forward is not None:
@@ -85,6 +93,8 @@ def list_entries(module: nn.Module, task: Task) -> list[str]:
     if task.has_critics:
         return [SAMPLING, FORWARD] if own and task.head.kind == "squashed" else own
     known = [] if task.by_value else [CLEANRL, RSL_RL, PI_AND_V]
+    if not _takes_one_argument(getattr(module, "evaluate", None)):  # many others have these two names
+        known = [name for name in known if name != RSL_RL]
     return own + [name for name in known if all(hasattr(module, method) for method in CONVENTIONS[name][0])]
 
 

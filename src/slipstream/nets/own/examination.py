@@ -29,7 +29,11 @@ from slipstream.nets.own.policy import OwnPolicy
 from slipstream.nets.own.probe import describe_input, find_form, refuse_form
 from slipstream.nets.own.signature import compute_signature
 from slipstream.nets.own.task import Task
-from slipstream.nets.own.training_checks import find_outside_weights, list_untrained_parameters
+from slipstream.nets.own.training_checks import (
+    find_other_initial_state,
+    find_outside_weights,
+    list_untrained_parameters,
+)
 from slipstream.nets.policy import flatten, locate_parameters
 from slipstream.rollout import Array
 
@@ -117,7 +121,7 @@ def settle_form(module: nn.Module, task: Task, name: str) -> tuple[Form, Roles]:
             roles = find_roles(module, lambda: compute_outputs(module, form, task), obs, f"network: {name}")
         assign_roles(module, roles)
         set_module_mode(module, is_training=False)
-    for check in (checks.check_training_mode, checks.check_mask, checks.check_samples):
+    for check in (checks.check_training_mode, checks.check_loss, checks.check_mask, checks.check_samples):
         problem = problem or check(module, form, task)
     if problem:
         raise refuse_form(module, task, name, problem, form.entry)
@@ -142,6 +146,7 @@ def examine_module(make: Callable[[int], nn.Module], task: Task, name: str, libr
     tracer, outputs = tracing.trace_module(policy)
     findings: Json = {"plan": None, "uncovered": "", "warnings": [], "roles": asdict(roles)}
     findings["problem"] = form.doubt and f"{name} returns two outputs, and {form.doubt}:\n{write_example(module, task)}"
+    findings["problem"] = findings["problem"] or find_other_initial_state(module, form)
     findings["problem"] = findings["problem"] or find_outside_weights(
         module, lambda each: compute_outputs(each, form, task), lambda: _remake(make, roles)
     )
@@ -217,7 +222,9 @@ def describe_form(form: Form, task: Task, name: str) -> str:
         outputs[form.policy] += f" (with {form.log_std or 'a log_std that Slipstream adds'})"
     if form.state_size:
         shapes = ", ".join(str(list(shape)).replace("-1", "B") for shape in form.list_state_shapes(-1))
-        outputs[form.first_state] = f"its state {shapes}, which is reset at each episode's start"
+        outputs[form.first_state] = (
+            f"its state {shapes}, which is {'reset' if form.declared else 'zeroed'} at each episode's start"
+        )
     call = form.call if form.entry == entries.FORWARD else form.entry
     text = f"network {name}: {call} gets {describe_input(form.layout, task)}, {scale}{layout}{steps}{rows}{mask}"
     places = sorted(place for place in outputs if place is not None)

@@ -47,6 +47,7 @@ class Form:
         entry: see `entries.py`.
         rows: whether the module takes a batch.
         mask: the place of the action mask among the arguments, or `IN_DICTIONARY`; `mask_type` is bool or float.
+        is_mask_inverted: the module takes True for a forbidden action.
         noise: the standard normal numbers that one call draws; see `StoredNoise`.
         first_state, policy, spread, value, loss: their places among the outputs, if they are there.
         policies: the number of outputs from `policy` on, which are those of an action's components.
@@ -66,6 +67,7 @@ class Form:
     rows: str = WHOLE_BATCH
     mask: int | None = None
     mask_type: str = "bool"
+    is_mask_inverted: bool = False
     noise: int = 0
     first_state: int = 0
     policy: int = 0
@@ -113,14 +115,14 @@ def make_arguments(
 
     The mask allows every action unless one is given, as Slipstream applies the real one to the outputs.
     """
-    x = LAYOUTS[form.layout](obs.float(), task)
+    x = LAYOUTS[form.layout](obs.to(torch.float32, copy=True), task)  # the module may change it in place
     if form.time_axis is not None:
         x = x.unsqueeze(form.time_axis)
     if form.rows == NO_BATCH:
         x = tree_map(lambda part: part[0], x)
     if form.mask is not None:
         mask = torch.ones(obs.shape[0], task.head.outputs, device=obs.device) if mask is None else mask
-        mask = mask.to(getattr(torch, form.mask_type))
+        mask = (mask.logical_not() if form.is_mask_inverted else mask).to(getattr(torch, form.mask_type))
     if form.mask == IN_DICTIONARY:
         x = {**(x if isinstance(x, dict) else {"observation": x}), MASK_KEY: mask}
     if form.declared:

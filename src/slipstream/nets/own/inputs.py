@@ -6,7 +6,6 @@ import math
 from collections.abc import Callable
 from typing import Any
 
-import numpy as np
 import torch
 from gymnasium import spaces
 from torch import Tensor, nn
@@ -31,7 +30,7 @@ def _split_entries(x: Tensor, task: Task) -> dict[str, Tensor]:
     parts = torch.split(x, [math.prod(leaf.shape or ()) for leaf in leaves.values()], 1)
     entries = {}
     for (name, leaf), part in zip(leaves.items(), parts, strict=True):
-        is_scaled = leaf.dtype == np.uint8 and len(leaf.shape or ()) > 1 and not task.is_normalized
+        is_scaled = name in task.images and not task.is_normalized
         entries[name] = ((255 * part).round() if is_scaled else part).reshape(-1, *(leaf.shape or ()))
     return entries
 

@@ -23,6 +23,7 @@ from slipstream.nets.own.task import Task
 
 LOG_STD = re.compile(r"log_?(std|sigma|scale)", re.I)
 SPREAD = re.compile(r"std|sigma|(^|_|log)var", re.I)
+SUM_TOLERANCE = 0.02  # of probabilities, to which people add a little to keep their logarithm finite
 SIGN_TRIALS = 6
 SPREADS = (forms.STD, forms.LOG_STD, forms.VARIANCE, forms.LOG_VARIANCE)
 POLICIES = {"logits": LOGITS, "probs": PROBABILITIES, "distribution": DISTRIBUTION, "mean": MEANS, "q": Q_VALUES}
@@ -46,6 +47,10 @@ def describe_outputs(outputs: list[tuple[str, Any]]) -> str:
 def _has_width(output: object, width: int) -> bool:
     if not isinstance(output, Tensor) or not output.is_floating_point():
         return False
+    if (
+        width > 1 and output.dim() == 3 and (len(output), output[0].numel()) == (ROWS, width)
+    ):  # a row for each component
+        return True
     return [size for size in output.shape if size != 1] == [size for size in (ROWS, width) if size != 1]
 
 
@@ -58,7 +63,9 @@ def _is_constant(output: object) -> bool:
 
 def _are_probabilities(output: Tensor, task: Task) -> bool:
     parts = torch.split(output.reshape(ROWS, -1), list(task.head.sizes), 1)
-    return bool((output >= 0).all()) and all(torch.allclose(part.sum(1), torch.ones(ROWS), atol=1e-4) for part in parts)
+    return bool((output >= 0).all()) and all(
+        torch.allclose(part.sum(1), torch.ones(ROWS), atol=SUM_TOLERANCE) for part in parts
+    )
 
 
 @dataclass(frozen=True)
@@ -174,7 +181,10 @@ class OutputReader:
         given = [place for place, output in outputs.items() if isinstance(output, Distribution)]
         if task.by_value:
             if len(outputs) != 1 or not wide:
-                raise Unclear(f"it should be {task.width} Q-values; an actor and a critic are for a3c, ppo or impala")
+                raise Unclear(
+                    f"it should be {task.width} Q-values; an actor and a critic are for a3c, ppo or impala, and a "
+                    "dueling network returns value + advantage - advantage.mean(1, keepdim=True)"
+                )
             return self._check_policy([outputs[wide[0]]], replace(form, policy=wide[0], meaning=Q_VALUES))
         if len(outputs) == 1 and wide and not task.is_continuous:
             raise Unclear("there is no value; if these are Q-values, give algorithm='dqn'")

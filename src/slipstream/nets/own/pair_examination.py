@@ -120,4 +120,6 @@ def _find_critic_form(
         else:
             return layout, len(outputs)
         break
-    raise ConfigError(f"network: the forward of {name} {problem}. This form works:\n{CRITIC_EXAMPLE}")
+    raise ConfigError(
+        f"network: the forward of {name} {problem}. The contract has this form, with your own layers:\n{CRITIC_EXAMPLE}"
+    )

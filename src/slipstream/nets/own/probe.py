@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import re
 import warnings
 from collections.abc import Iterator
@@ -9,9 +10,10 @@ from dataclasses import replace
 from typing import Any
 
 import torch
+from gymnasium import spaces
 from torch import nn
 
-from slipstream.errors import USER_ERRORS, ConfigError, format_one_line
+from slipstream.errors import USER_ERRORS, ConfigError, format_count, format_one_line
 from slipstream.nets.own import entries, inputs
 from slipstream.nets.own.declared_state import Leaf, describe_state, list_leaves
 from slipstream.nets.own.draws import ROWS, draw_observations, draw_state
@@ -34,6 +36,7 @@ from slipstream.nets.own.sampling import StoredNoise
 from slipstream.nets.own.task import Task
 
 COLOURS = re.compile(r"\x1b\[\d*m")  # in the messages of Keras
+MASKING = 100.0  # the least number that is subtracted from the logits of forbidden actions
 MASK = re.compile(r"mask|legal|valid|avail|allowed")
 
 
@@ -58,7 +61,8 @@ def refuse_form(module: nn.Module, task: Task, name: str, problem: str, entry: s
     """Make the error for a problem of a module's `forward`, with the lines to write."""
     subject = {entries.GIVEN: "the function of forward= for", entries.SAMPLING: "the forward of"}.get(entry)
     subject = subject or f"the {entry} of"
-    return ConfigError(f"network: {subject} {name} {problem}. This form works:\n{write_example(module, task)}")
+    example = f"The contract has this form, with your own layers:\n{write_example(module, task)}"
+    return ConfigError(f"network: {subject} {name} {problem}. {example}")
 
 
 class _Search:
@@ -82,9 +86,8 @@ class _Search:
     @property
     def problem(self) -> str:
         """Why there is no form."""
-        raised = self.raised and f"{self.raised}. If its layers have other sizes, give them in network_kwargs"
         others = "takes other arguments than an observation, a state and a mask"
-        return self.ambiguity or self.unclear or raised or others
+        return self.ambiguity or self.unclear or self.raised or others
 
     def find_form(self) -> Form | None:
         """A module that takes no batch gets one observation at a time."""
@@ -131,7 +134,8 @@ class _Search:
         if not places:
             yield form
         for place in (places[:1] or [IN_DICTIONARY]) if self.task.head.choices else ():
-            yield from (replace(form, mask=place, mask_type=kind) for kind in ("bool", "float"))
+            for is_inverted, kind in itertools.product((False, True), ("bool", "float")):
+                yield replace(form, mask=place, mask_type=kind, is_mask_inverted=is_inverted)
 
     def _try_form(self, form: Form) -> Form | None:
         module, task = self.module, self.task
@@ -145,7 +149,9 @@ class _Search:
             outputs = call_named(module, form, task, self.obs, state)
         except USER_ERRORS as error:
             given = describe_input(form.layout, task).replace("[B", f"[{ROWS}")
-            self.raised = self.raised or f"{describe_error(error)} for {given}"
+            self.raised = self.raised or f"{describe_error(error)} for {given}{_explain_error(error, form, task)}"
+            return None
+        if form.mask is not None and any(_is_ruled_out(output, task) for _, output in outputs):
             return None
         try:
             form = self.reader.complete_form(outputs, form)
@@ -166,6 +172,24 @@ class _Search:
             if not noise.count:
                 return 0
         return counts[0] if len(set(counts)) == 1 else 0
+
+
+def _explain_error(error: BaseException, form: Form, task: Task) -> str:
+    """Name the state that the module has got, and the probable cause."""
+    count = len(form.list_state_shapes(1))
+    state = f" and a state of {format_count(count, 'tensor')}, as in {form.call}" if count else ""
+    if isinstance(task.observation_space, spaces.Dict) and form.layout != inputs.DICTIONARY:
+        return f"{state}. A Dict with other entries than Boxes comes as one vector"
+    is_of_sizes = isinstance(error, RuntimeError) and re.search(r"shape|size|channels", str(error))
+    return f"{state}. If its layers have other sizes, give them in network_kwargs" if is_of_sizes else state
+
+
+def _is_ruled_out(output: Any, task: Task) -> bool:
+    """Tell whether a module has taken the mask that allows everything for one that forbids everything."""
+    numbers = output.logits if isinstance(output, torch.distributions.Categorical) else output
+    if not isinstance(numbers, torch.Tensor) or numbers.numel() != ROWS * task.width:
+        return False
+    return bool(not numbers.isfinite().all() or numbers.max() == numbers.min() or numbers.abs().min() > MASKING)
 
 
 def _is_state_of_layers(module: Any, form: Form) -> bool:

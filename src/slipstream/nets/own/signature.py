@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import replace
 from typing import Any
 
 import numpy as np
@@ -42,7 +41,7 @@ def compute_signature(module: nn.Module, form: Form, task: Task) -> list[float]:
         with torch.no_grad():
             with suppress(*USER_ERRORS), undo_changes(module):
                 draw_stored_tensors(module)
-                obs = draw_unbounded_observations(replace(task, ignores_bounds=True), ROWS)
+                obs = draw_unbounded_observations(task, ROWS)
                 numbers = gather_numbers(call_module(module, form, task, obs, state), form, task, ROWS)
                 if numbers.isfinite().all():
                     return numbers.flatten()[-SIGNATURE_SIZE:].tolist()

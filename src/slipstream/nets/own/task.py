@@ -24,7 +24,7 @@ class Task:
         by_value: the algorithm learns Q-values.
         middle, stretch: a continuous action in the environment's units is middle + stretch * raw.
         forward: the option of that name, which takes the module and its inputs.
-        ignores_bounds: drawn bytes may lie outside the observation space.
+        images: the entries of a Dict whose bytes the encoder has divided by 255.
     """
 
     observation_space: spaces.Space[object]
@@ -37,7 +37,7 @@ class Task:
     middle: Array
     stretch: Array
     forward: Callable[..., Any] | None = None
-    ignores_bounds: bool = False
+    images: tuple[str, ...] = ()
 
     @property
     def has_critics(self) -> bool:

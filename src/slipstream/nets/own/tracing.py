@@ -141,6 +141,7 @@ def _find_uncovered_use(policy: OwnPolicy) -> str:
         "the state of initial_state": form.declared,
         "an auxiliary loss": form.loss is not None or (isinstance(network, KerasModule) and network.penalties),
         "noisy layers": form.noise,
+        "a recurrent Q-network": form.state and policy.task.by_value,
         "this distribution": form.is_any_distribution or form.policies > 1,
     }
     for name, tensor in list_weights(network):

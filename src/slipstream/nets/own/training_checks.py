@@ -2,17 +2,26 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
 
 import numpy as np
 import torch
 from torch import Tensor, nn
 
 from slipstream.config.values import Json
-from slipstream.nets.buffers import gather_roles, list_weights, undo_changes
+from slipstream.errors import USER_ERRORS
+from slipstream.nets.buffer_roles import UPDATES
+from slipstream.nets.buffers import gather_roles, list_weights, locate_tensor, undo_changes
 from slipstream.nets.own.checks import are_close, copy_numbers, list_attributes, name_differences, use_mode
+from slipstream.nets.own.declared_state import list_leaves
 from slipstream.nets.own.draws import draw_tensor
+from slipstream.nets.own.form import Form
 
+MANY_CALLS = 10**7
+INITIAL_STATES = re.compile(r"(get_)?init(ial)?_?(hidden|state|hidden_state|memory)s?")
 UNREACHED = "gets no gradient, so it would not be trained. Use it, or call requires_grad_(False) on it"
 ONLY_IN_TRAINING = (
     "acts only in train() mode, which would enter the probability ratios of this algorithm; use a3c or dqn"
@@ -76,6 +85,11 @@ def find_outside_weights(
                 f"{name} is not registered, so it would be neither trained nor saved. Keep layers in an nn.ModuleList "
                 "or nn.ModuleDict, and parameters in an nn.ParameterList"
             )
+    for name, value in outside.items():
+        if _has_running_statistics(value) and _is_read(vars(value), lambda: compute(module), expected):
+            return f"{name} keeps statistics that the state_dict lacks. Make it an nn.Module with buffers"
+    if counter := _find_counter(module, compute):
+        return f"{counter} changes with each call and affects the outputs, which workers do not share"
     if not any(isinstance(value, Tensor | np.ndarray) for value in outside.values()):
         return ""
     other = remake()
@@ -86,6 +100,51 @@ def find_outside_weights(
         return ""
     names = name_differences(copy_numbers(module), copy_numbers(other)) or "something"
     return f"{names} is drawn anew by each construction, and the state_dict lacks it. Keep it with register_buffer"
+
+
+def _has_running_statistics(value: object) -> bool:
+    return not isinstance(value, nn.Module) and hasattr(value, "__dict__") and any(map(UPDATES.fullmatch, dir(value)))
+
+
+def _is_read(values: dict[str, Any], compute: Callable[[], Tensor], expected: Tensor) -> bool:
+    """Tell whether the outputs depend on the numbers and arrays among these attributes."""
+    kept = {name: value for name, value in values.items() if isinstance(value, Tensor | np.ndarray | int | float)}
+    values.update({name: value + 0.5 for name, value in kept.items()})
+    try:
+        return not are_close(compute(), expected)
+    except USER_ERRORS:
+        return True
+    finally:
+        values.update(kept)
+
+
+def _find_counter(module: nn.Module, compute: Callable[[nn.Module], Tensor]) -> str:
+    """Name a number that counts the calls, and that changes the outputs once it is large."""
+    before = copy_numbers(module)
+    expected = compute(module)
+    for name, value in copy_numbers(module).items():
+        if value.ndim or "[" in name or name not in before or np.array_equal(before[name], value):
+            continue
+        owner, key = locate_tensor(module, name)
+        own = getattr(owner, key)
+        setattr(owner, key, own + MANY_CALLS)
+        is_read = not are_close(compute(module), expected)
+        setattr(owner, key, own)
+        if is_read:
+            return name
+    return ""
+
+
+def find_other_initial_state(module: nn.Module, form: Form) -> str:
+    """A recurrent layer starts from zeros, unless the module has `initial_state`."""
+    for name in filter(INITIAL_STATES.fullmatch, dir(type(module))) if form.state else ():
+        for arguments in ((), (1,)):
+            with suppress(*USER_ERRORS):
+                if any(
+                    tensor.requires_grad or tensor.any() for tensor in list_leaves(getattr(module, name)(*arguments))
+                ):
+                    return f"{name} gives a state that is not zero; give it as a method initial_state(batch_size)"
+    return ""
 
 
 def _compute_with_changes(parameters: list[nn.Parameter], compute: Callable[[], Tensor]) -> Tensor:
