@@ -23,7 +23,8 @@ from slipstream.tools.arena.tournament import arena
 
 WIDTH = 32
 WINDOW = 4
-MEMORY_STEPS = 40_000
+MEMORY_STEPS = 400_000
+MEMORY_TARGET = 0.95
 REACH_STEPS = 6_000
 BOARD_STEPS = 100_000
 GAMES = 400
@@ -108,8 +109,9 @@ class Residual(nn.Module):
 
 def measure_memory(options: dict[str, Any]) -> str:
     """Give the return of the delivered policy."""
-    run = ss.train(Cue, network=Attending, algorithm="a3c", workers=8, total_steps=MEMORY_STEPS, **options)
-    return f"{ss.evaluate(run, episodes=100, seed=1_000).mean:.2f}"
+    options = options | {"total_steps": MEMORY_STEPS, "target_return": MEMORY_TARGET}
+    run = ss.train(Cue, network=Attending, algorithm="a3c", workers=8, **options)
+    return f"{ss.evaluate(run, episodes=100, seed=1_000).mean:.2f} after {run.steps:,}"
 
 
 def measure_reach(options: dict[str, Any]) -> str:
