@@ -327,7 +327,7 @@ def test_what_would_change_the_network_is_refused(options: dict[str, Any], messa
 def test_check_describes_it_or_names_its_problem() -> None:
     assert "computed by" in ss.check_env("CartPole-v1", network=own.Separate).reasons[-1]
     problems = ss.check_env("CartPole-v1", network=own.make_q_network).problems
-    assert "give algorithm='dqn'" in str(problems[0])
+    assert "give algorithm='dqn'" in problems[0].text
 
 
 @pytest.mark.slow

@@ -300,7 +300,8 @@ class FollowedByReset(Gain):
 
 @pytest.mark.trains
 @pytest.mark.parametrize(
-    ("controller", "message"), [(DerivedInReset, "kp is read by .* typed in"), (GlobalArgument, "stores kp where all")]
+    ("controller", "message"),
+    [(DerivedInReset, "kp is read by .* typed in"), (GlobalArgument, "lets kp change SETTINGS.kp")],
 )
 def test_a_name_whose_tuned_value_could_not_be_trusted_is_refused(tmp_path: Any, controller: Any, message: str) -> None:
     with pytest.raises(ConfigError, match=message):

@@ -123,7 +123,8 @@ def resume_until_killed(run: Path, moment: int | None) -> int:
             return
         if event == "open" and not arguments[2] & (os.O_WRONLY | os.O_RDWR):
             return
-        is_migrated = str(arguments[0]).endswith("metrics.jsonl") and backup.FOLDER not in str(arguments[0])
+        path = str(arguments[0])
+        is_migrated = event == "open" and path.endswith("metrics.jsonl") and backup.FOLDER not in path
         if is_migrated or os.fstat(descriptor).st_size == moment:
             os.kill(os.getpid(), signal.SIGKILL)
         os.write(descriptor, b".")

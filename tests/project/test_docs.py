@@ -58,6 +58,7 @@ LATER = {
     "demonstrations.npz",
     "init.safetensors",
     "lower.safetensors",
+    "replay-buffer.bin",
     "bad/",
     "proof/",
     "outputs/",

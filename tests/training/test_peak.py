@@ -117,8 +117,13 @@ def test_the_peak_of_another_environment_is_set_aside(collapsed: ss.Result, tmp_
 
 @pytest.mark.trains
 def test_a_feasible_peak_competes_with_a_last_policy_of_higher_returns(tmp_path: Path) -> None:
-    options = UNTRAINED | {"target_window": 100, "constraints": {"heat": 2.5}, "verdict": False}
-    run = ss.train(Overheats, run=tmp_path, env_kwargs={"life": 250}, **options)
+    options = UNTRAINED | {
+        "total_steps": 12_000,
+        "target_window": 1_000,
+        "constraints": {"heat": 2.5},
+        "verdict": False,
+    }
+    run = ss.train(Overheats, run=tmp_path, env_kwargs={"life": 2_000}, **options)
     finished = FinishedRun(tmp_path, run.given, run.summary)
     assert finished.peak.state["training_mean"] < 2.6
     assert finished.trend[0] != "falling"

@@ -141,7 +141,9 @@ def test_a_class_constant_acts_as_once_it_is_typed_in_and_both_controllers_are_s
     typed = type("Typed", (Derived,), verdict.parameters)
     assert verdict.outcome == "won"
     assert np.mean([play(Seeded(), typed(), seed)[0] for seed in verdict.seeds]) == pytest.approx(verdict.mean)
-    assert play(Seeded(), ss.load(run).act) == pytest.approx(play(Seeded(), typed()))
+    policy = ss.load(run)
+    policy.reset()
+    assert play(Seeded(), policy.act) == pytest.approx(play(Seeded(), typed()))
     assert list(verdict.stresses_by_opponent) == ["the controller Derived", "the controller heat_less"]
     assert all(each.episodes == 24 for each in verdict.further_stresses["the controller heat_less"])
 

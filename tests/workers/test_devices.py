@@ -291,11 +291,11 @@ class Faulty(torch.nn.Module):
         self.fault = fault
 
     def forward(self, x):
-        if self.training and self.fault == "memory":
+        if torch.is_grad_enabled() and self.fault == "memory":
             raise torch.cuda.OutOfMemoryError("CUDA out of memory. Tried to allocate 2.00 GiB")
-        if self.training and self.fault == "weights":
+        if torch.is_grad_enabled() and self.fault == "weights":
             self.layer.weight.data = self.layer.weight.data.clamp(-1, 1)
-        if self.training and self.fault == "gradient":
+        if torch.is_grad_enabled() and self.fault == "gradient":
             self.zero_grad()
         return self.layer(x)
 

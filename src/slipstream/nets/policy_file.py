@@ -115,9 +115,11 @@ class PolicyFile:
         check_output("save", path, rb"\A.{0,128}" + MARKER.encode())
         values = {name: value for name, value in vars(self).items() if name not in ("weights", "moments", "design")}
         values = {MARKER: FORMAT, **values, "usage": vars(self.usage), "order": list(self.weights)}
-        values["env_kwargs"] = self.env_kwargs and hide_arguments(self.env_kwargs)
-        values["env_arguments"] = hide_arguments(self.env_arguments)
-        values["options"] = self.options | {"network_kwargs": hide_arguments(self.options.get("network_kwargs", {}))}
+        for name in ("env_kwargs", "env_arguments"):
+            if isinstance(values[name], dict):
+                values[name] = hide_arguments(values[name])
+        if isinstance(self.options, dict) and isinstance(kwargs := self.options.get("network_kwargs"), dict):
+            values["options"] = self.options | {"network_kwargs": hide_arguments(kwargs)}
         values["base_sample"] = self.base_sample and _drop_private_steps(self.base_sample)
         arrays = {PREFIX + name: array for name, array in self.weights.items()} | {"moments": self.moments}
         arrays |= {DESIGN_PREFIX + name: array for name, array in self.design.items()}

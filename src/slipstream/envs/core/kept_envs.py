@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import sys
 import weakref
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -12,7 +13,6 @@ from typing import Any, TypeVar
 from slipstream.config.argument_values import are_same, copy_argument
 from slipstream.envs.core.instances import is_instance, unwrap_environment
 from slipstream.errors import USER_ERRORS, convert_exit
-from slipstream.warning import warn
 
 Made = TypeVar("Made")
 
@@ -100,7 +100,7 @@ class KeptEnvironments:
             if hasattr(kept.env, "close"):
                 kept.env.close()
         except USER_ERRORS as error:
-            warn("option", f"closing the environment: {convert_exit(error)}")
+            print(f"closing the environment: {convert_exit(error)}", file=sys.stderr)
         _free_environment(kept)
 
 
