@@ -8,6 +8,7 @@ import os
 import re
 import threading
 import tomllib
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -426,19 +427,15 @@ def test_reader_that_goes_away(reader: str, lines: int, tmp_path: Path) -> None:
 
 @pytest.mark.trains
 def test_runs_of_one_second_have_their_own_directories(here: Path) -> None:
-    results: list[ss.Result] = []
     start = threading.Barrier(4)
 
-    def one() -> None:
+    def train_at_once(_: int) -> ss.Result:
         start.wait()
         settings: dict[str, Any] = {"workers": 1, "copies": 1, "backend": "thread", "show": "none", "record": False}
-        results.append(ss.train("CartPole-v1", total_steps=0, **settings))
+        return ss.train("CartPole-v1", total_steps=0, **settings)
 
-    threads = [threading.Thread(target=one) for _ in range(4)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+    with ThreadPoolExecutor(4) as threads:
+        results = list(threads.map(train_at_once, range(4)))
     assert len({r.directory for r in results}) == 4
     assert len(list((here / "runs").iterdir())) == 4
 
