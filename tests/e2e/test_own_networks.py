@@ -290,7 +290,9 @@ def test_a_torso_with_running_statistics_is_trained_and_replayed(tmp_path: Path)
 
 
 def test_the_seeds_of_a_verdict_repeat_its_episodes_on_an_id_with_a_vectorized_form(tmp_path: Path) -> None:
-    run = ss.train("CartPole-v1", network=own.Separate, run=tmp_path, **QUICK | {"total_steps": 6_000, "verdict": True})
+    run = ss.train(
+        "CartPole-v1", network=own.Separate, run=tmp_path, **QUICK | {"total_steps": 10_000, "verdict": True}
+    )
     policy, env, steps = ss.load(run), gym.make("CartPole-v1"), 0
     for seed in run.verdict.seeds:
         obs, is_over = env.reset(seed=seed)[0], False
