@@ -14,7 +14,7 @@ from slipstream.assembly.network_source import NetworkSource, shorten_network_na
 from slipstream.assembly.user_objects import locate_callables, resolve_environment
 from slipstream.config import arguments
 from slipstream.config.files import run_from_dict, run_to_dict
-from slipstream.config.private_values import PRIVATE, ask_for_hidden_arguments
+from slipstream.config.private_values import ask_for_hidden_arguments
 from slipstream.config.registry import shorten_name
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.source_files import drop_folder
@@ -61,7 +61,7 @@ def collect_policy_contents(
         env=drop_folder(run.env).rpartition("/")[2] if registry.is_python(run.env) and ":" in run.env else run.env,
         env_kwargs=config["env_kwargs"] if stored else None,
         env_arguments={
-            name: PRIVATE if isinstance(value, arguments.External) else config["env_kwargs"][name]
+            name: arguments.PRIVATE if isinstance(value, arguments.External) else config["env_kwargs"][name]
             for name, value in run.env_kwargs.items()
         },
         custom_torso=custom,
