@@ -173,8 +173,8 @@ def _locate_callable(thing: Any) -> Json:
     return dict(zip(("import", "defined"), registrations.locate_definition(thing), strict=True))
 
 
-def write_user_objects(directory: Path, made: UserObjects, run: Run | None = None) -> None:
-    """Save the locations of a run's callables, its registrations and its large arguments in its directory."""
+def write_user_objects(directory: Path, made: UserObjects, run: Run | None = None, saved: Json | None = None) -> None:
+    """Save the locations of a run's callables, its registrations and large arguments; `saved` is for `find_code`."""
     registrations.write(directory, made.registered)
     if told := locate_callables(made):
         checkpoint.write_file(directory / FILE, json.dumps(told).encode())
@@ -184,7 +184,7 @@ def write_user_objects(directory: Path, made: UserObjects, run: Run | None = Non
         for path, data in arguments.list_missing_files(getattr(run, name), made.arguments, directory).items():
             path.parent.mkdir(exist_ok=True)
             checkpoint.write_file(path, data)
-    seal_run(directory)
+    seal_run(directory, saved=saved)
 
 
 class Remembered:

@@ -47,8 +47,11 @@ def list_run_folders(directory: Path) -> list[Path]:
     return [directory, *(path for pattern in INNER_RUNS for path in directory.glob(pattern) if path.is_dir())]
 
 
-def find_code(directory: Path) -> set[Code]:
-    """Find the code that any file of a run names, as each of them may name other code."""
+def find_code(directory: Path, saved: Json | None = None) -> set[Code]:
+    """Find the code that any file of a run names, as each of them may name other code.
+
+    `saved` are the options that the caller has just written to its config.yaml, which is slow to parse.
+    """
     found: set[Code] = set()
     for folder in list_run_folders(directory):
         for file in (path for pattern in FILES + POLICIES for path in folder.glob(pattern) if path.is_file()):
@@ -56,7 +59,8 @@ def find_code(directory: Path) -> set[Code]:
                 if file.name == "plan.json":
                     found.update(_list_compared_code(json.loads(file.read_bytes())["options"]))
                     continue
-                for options in _read_options(file):
+                is_saved = saved is not None and file == directory / "config.yaml"
+                for options in [saved or {}] if is_saved else _read_options(file):
                     found.update(_list_code(relocate_sources(options, folder)))
     return found
 

@@ -22,6 +22,7 @@ from pathlib import Path
 from slipstream.config.files import write_file
 from slipstream.config.named_code import COMPARISON, Code, find_code, list_run_folders
 from slipstream.config.source_files import NETWORK_PAIR
+from slipstream.config.values import Json
 from slipstream.errors import ConfigError, format_one_line, quote_shell_word
 from slipstream.system.desktop import get_user_id
 from slipstream.system.user_secrets import list_secret_folders, locate_state_folder, obtain_secret, read_secrets
@@ -104,9 +105,9 @@ def are_registrations_trusted(directory: Path) -> bool:
     return not _select_unsealed(directory, _list_registrations([directory]))
 
 
-def seal_run(directory: Path, options: Collection[str] | None = None) -> None:
+def seal_run(directory: Path, options: Collection[str] | None = None, saved: Json | None = None) -> None:
     """Mark the code of these options, or of all, as the user's. It is new, or `require_trust` has let it pass."""
-    code = {each for each in find_code(directory) if options is None or each.option in options}
+    code = {each for each in find_code(directory, saved) if options is None or each.option in options}
     if code or (directory / REGISTRATIONS).exists():
         _add_seals(directory, code)
 

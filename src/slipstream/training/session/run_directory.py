@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from slipstream.assembly.user_objects import write_user_objects
-from slipstream.config.files import save_config
+from slipstream.config.files import run_to_dict, save_config
 from slipstream.config.registry import shorten_name
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.source_files import drop_folder
@@ -75,4 +75,4 @@ def store_inputs(directory: Path, run: Run, objects: UserObjects) -> None:
     """Write what a run is resumed from besides its checkpoints: its options, and the user's objects."""
     make_private_directory(directory)
     save_config(run, directory / "config.yaml")
-    write_user_objects(directory, objects, run)
+    write_user_objects(directory, objects, run, saved=run_to_dict(run))
