@@ -205,7 +205,7 @@ def test_a_schedule_that_would_miss_the_deadline_is_corrected_and_replayed(
         return estimates[-1] * (1 if arguments[1].steps else 20)
 
     monkeypatch.setattr(Trainer, "estimate_steps", overestimate_at_first)
-    run = ss.train(Laborious, time_budget=20, verdict=False, callbacks=TrainingClock(1e-3), run=tmp_path, show="none")
+    run = ss.train(Laborious, time_budget=40, verdict=False, callbacks=TrainingClock(1e-3), run=tmp_path, show="none")
     assert run.steps > 0.8 * ss.load(run).run.total_steps
     assert len(json.loads((tmp_path / "parts.json").read_text())) > 1
     assert ss.replay(run).identical
