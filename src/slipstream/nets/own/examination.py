@@ -164,7 +164,8 @@ def examine_module(make: Callable[[int], nn.Module], task: Task, name: str, libr
     findings["description"] = describe_form(form, task, name) + _describe_additions(policy, roles)
     try:
         if library is not None:
-            plan = tracing.make_plan(policy, tracer, outputs)
+            with torch.no_grad():  # as the outputs were made, which may be views of parameters
+                plan = tracing.make_plan(policy, tracer, outputs)
             _verify_plan(plan, comparison, library)
             findings["plan"] = asdict(plan)
     except tracing.Uncovered as error:
