@@ -213,10 +213,7 @@ class Scheduler:
         if not self.is_here:
             seed_worker(self.run, self.objects, _copy_seeds(seeds))
         first = index * self.copies
-        sequence = _copy_seeds(seeds)
-        env = make_environment(
-            self.run, self.objects, self.copies, sequence, False, first, self.outputs, has_seeds=True
-        )
+        env = make_environment(self.run, self.objects, self.copies, _copy_seeds(seeds), False, first, self.outputs)
         if self.staging.seeds_globals and not self.run.seed_globals and isinstance(env, Copies):
             build = env.build
             env.envs = [GlobalSeeds(each) for each in env.envs]
