@@ -321,7 +321,7 @@ def project(self: Any, x: Tensor) -> Any:
     [
         (pass_hidden, lambda: {"hidden": [nn.Linear(4, 4)]}, "hidden[0] is not registered"),
         (pass_hidden, lambda: {"hidden": {0: nn.LayerNorm(4)}}, "hidden[0] is not registered"),
-        (project, lambda: {"factors": torch.randn(4)}, "factors is drawn anew"),
+        (project, lambda: {"factors": torch.randn(4)}, "factors is drawn again"),
         (standardize, lambda: {"moments": Moments()}, "moments keeps statistics"),
         (warm_up, lambda: {"calls": 0}, "calls changes with each call"),
         (project, lambda: {"factors": torch.ones(4), "unused": torch.randn(4)}, ""),

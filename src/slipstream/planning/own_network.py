@@ -58,7 +58,7 @@ def check_own_network(run: Run) -> None:
         )
     if is_pair and not traits.critics:
         raise ConfigError(
-            f"network: an actor and a critic of actions are for sac, td3 and tqc; {run.algorithm} takes one module, "
+            f"network: an actor and a Q-function are for sac, td3 and tqc; {run.algorithm} takes one module, "
             "which may hold both"
         )
     conflicts = {f"net.{name}": getattr(run.net, name) != getattr(Net, name) for name in ARCHITECTURE}

@@ -70,7 +70,7 @@ def _call_factory(factory: Callable[..., Any], known: dict[str, object], name: s
 
 
 def initialize_again(module: nn.Module, seed: int) -> None:
-    """Make a twin of an instance differ from it: each trained layer draws its weights anew."""
+    """Make a twin of an instance differ from it: each trained layer draws new weights."""
     with _seed_generators(seed):
         for part in module.modules():
             if hasattr(part, "reset_parameters") and any(each.requires_grad for each in part.parameters(recurse=False)):

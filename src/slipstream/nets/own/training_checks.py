@@ -99,7 +99,7 @@ def find_outside_weights(
     if are_close(compute(other), expected):
         return ""
     names = name_differences(copy_numbers(module), copy_numbers(other)) or "something"
-    return f"{names} is drawn anew by each construction, and the state_dict lacks it. Keep it with register_buffer"
+    return f"{names} is drawn again by each construction, and the state_dict lacks it. Keep it with register_buffer"
 
 
 def _has_running_statistics(value: object) -> bool:
