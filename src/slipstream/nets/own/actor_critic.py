@@ -26,7 +26,7 @@ SATURATED = 1 - 1e-6  # of an action, whose inverse tanh must be finite
 
 def call_critic(critic: nn.Module, layout: str, task: Task, obs: Tensor, action: Tensor) -> list[Tensor]:
     """Return a critic's outputs, one for each of its twins; `action` is in the environment's units."""
-    result = critic(LAYOUTS[layout](obs.to(torch.float32, copy=True), task), action.clone())
+    result = critic(LAYOUTS[layout](obs.float().clone(), task), action.clone())
     return [output for _, output in name_outputs(result, Form(layout, ""))]
 
 

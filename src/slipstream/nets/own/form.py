@@ -115,7 +115,7 @@ def make_arguments(
 
     The mask allows every action unless one is given, as Slipstream applies the real one to the outputs.
     """
-    x = LAYOUTS[form.layout](obs.to(torch.float32, copy=True), task)  # the module may change it in place
+    x = LAYOUTS[form.layout](obs.float().clone(), task)  # the module may change it in place
     if form.time_axis is not None:
         x = x.unsqueeze(form.time_axis)
     if form.rows == NO_BATCH:
