@@ -63,7 +63,10 @@ def open_descriptor(path: str | Path, *, create: bool = True, append: bool = Fal
     """Open a binary file to read and write, or to append whole records beside other processes."""
     if sys.platform == "win32":
         return windows.open_shared(os.fspath(path), create, append)
-    return open_privately(path, (os.O_WRONLY | os.O_APPEND if append else os.O_RDWR) | (os.O_CREAT if create else 0))
+    flags = os.O_WRONLY | os.O_APPEND if append else os.O_RDWR
+    if create:
+        flags |= os.O_CREAT
+    return open_privately(path, flags)
 
 
 def get_native_handle(fd: int) -> int:

@@ -25,7 +25,7 @@ class ModuleSource:
     Attributes:
         literals: the values that the source states in full.
         computed: the variables whose values come from a call.
-        binders: the functions that bind a variable anew, by whether it is a class's, and its name.
+        binders: the functions that rebind a variable, by whether it is a class's, and its name.
         mutators: the functions that change a value in place, by its name.
         adjusted: the attributes and the values that the import changes, also those of other modules.
         counters: the names to which a function adds.

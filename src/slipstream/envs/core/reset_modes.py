@@ -93,7 +93,7 @@ class _Declaration:
         self.forget_steps()
 
     def forget_steps(self) -> None:
-        """Note that all copies begin anew."""
+        """Note that all copies have been reset."""
         self.first_rewards: Array | None = None
         self.ended = np.zeros(0, bool)
 
@@ -118,7 +118,7 @@ class _Declaration:
             self._refuse(self._find_fault(env, tensors, ended))
 
     def check_masked_reset(self, env: Any, tensors: TensorBridge, before: Any, after: Any, ended: Array) -> None:
-        """Raise ConfigError if `reset` has begun the other rows' episodes anew too."""
+        """Raise ConfigError if `reset` has reset the other rows too."""
         if self.is_tested or ended.all() or _read_bytes(before, ~ended) == _read_bytes(after, ~ended):
             return
         self.is_tested = True

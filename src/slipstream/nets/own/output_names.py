@@ -57,7 +57,9 @@ def _choose_meaning(words: set[str], is_positive: bool) -> str:
     says_logarithm = any(word.startswith("log") for word in words)
     if is_positive:
         return VARIANCE if is_variance else STD
-    return (LOG_VARIANCE if is_variance else LOG_STD) if says_logarithm else ""
+    if says_logarithm:
+        return LOG_VARIANCE if is_variance else LOG_STD
+    return ""
 
 
 def _list_reached_parameters(output: Tensor, module: nn.Module) -> set[str]:
