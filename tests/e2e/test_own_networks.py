@@ -289,6 +289,19 @@ def test_a_torso_with_running_statistics_is_trained_and_replayed(tmp_path: Path)
     ss.replay(tmp_path, torso=helpers.Batched)
 
 
+def test_the_seeds_of_a_verdict_repeat_its_episodes_on_an_id_with_a_vectorized_form(tmp_path: Path) -> None:
+    run = ss.train(
+        "CartPole-v1", network=own.Separate, run=tmp_path, **QUICK | {"total_steps": 10_000, "verdict": True}
+    )
+    policy, env, steps = ss.load(run), gym.make("CartPole-v1"), 0
+    for seed in run.verdict.seeds:
+        obs, is_over = env.reset(seed=seed)[0], False
+        while not is_over:
+            obs, _, terminated, truncated, _ = env.step(policy.act(obs, deterministic=True))
+            steps, is_over = steps + 1, terminated or truncated
+    assert steps / len(run.verdict.seeds) == pytest.approx(run.verdict.deterministic_mean)
+
+
 def test_a_configuration_repeats_its_torso_or_names_it(tmp_path: Path) -> None:
     class Torso(torch.nn.Linear):
         def __init__(self, shape: tuple[int, ...]) -> None:

@@ -110,10 +110,12 @@ def make_environment(
     first: int = 0,
     outputs: Path | None = None,
     is_examined: bool = False,
+    has_seeds: bool = False,
 ) -> Environment:
     """Make `copies` of the run's environment. `training` applies its `time_limit`; for `first`, see `build_request`.
 
     `outputs`: see `registry.BatchRequest`. A batched simulator that `is_examined` stays one, whatever the learner.
+    With `has_seeds`, an id of Gymnasium's own is not made in its vectorized form, so that a seed repeats an episode.
 
     Raises:
         ConfigError: as its family does, or options that are for multi-agent environments where there is one agent.
@@ -127,6 +129,7 @@ def make_environment(
         first_copy=training and find_learner(run.algorithm).steps_one_copy and not is_examined,
         same_step=training and run.autoreset == "same_step",
         single=asked.single
+        or (has_seeds and registry.is_known_simulator(asked.env))
         or objects.reads_environment
         or find_learner(run.algorithm).seeds_episodes
         or (training and run.group_size > 1),

@@ -56,7 +56,8 @@ def lay_out_test(
     if run.vector_size > 1:  # each process has the whole batch
         copies = run.vector_size
         processes = min(processes, run.worker_count, math.ceil(POLICY_EPISODES / copies))
-    return Scheduler(run, objects, Scenarios(run.seed), processes, copies, get_step_limit(run))
+    limit = get_step_limit(run)
+    return Scheduler(run, objects, Scenarios(run.seed), processes, copies, limit, has_seeds=split == "test")
 
 
 def get_step_limit(run: Run) -> int:

@@ -159,6 +159,7 @@ class Scheduler:
         is_test: a share is one scenario even without a deadline.
         width: the most episodes of a round, in a batch whose copies may share a draw; 0: no limit.
         outputs: the folder of the files that a simulator writes.
+        has_seeds: an id is played in single copies, whose episodes a seed repeats, and not in its vectorized form.
     """
 
     run: Run
@@ -177,6 +178,7 @@ class Scheduler:
     outputs: Path | None = None
     is_test: bool = False
     width: int = 0
+    has_seeds: bool = False
 
     @property
     def plays_rounds(self) -> bool:
@@ -213,7 +215,16 @@ class Scheduler:
         if not self.is_here:
             seed_worker(self.run, self.objects, _copy_seeds(seeds))
         first = index * self.copies
-        env = make_environment(self.run, self.objects, self.copies, _copy_seeds(seeds), False, first, self.outputs)
+        env = make_environment(
+            self.run,
+            self.objects,
+            self.copies,
+            _copy_seeds(seeds),
+            False,
+            first,
+            self.outputs,
+            has_seeds=self.has_seeds,
+        )
         if self.staging.seeds_globals and not self.run.seed_globals and isinstance(env, Copies):
             build = env.build
             env.envs = [GlobalSeeds(each) for each in env.envs]
