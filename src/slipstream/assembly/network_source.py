@@ -13,14 +13,13 @@ from contextlib import nullcontext, suppress
 from copy import copy
 from typing import Any
 
-import cloudpickle
-
 from slipstream.config.source_files import NETWORK_PAIR
 from slipstream.config.values import Json
 from slipstream.envs import factories
 from slipstream.envs.controllers import make_name_absolute
 from slipstream.envs.core.registrations import locate_definition
 from slipstream.errors import ConfigError, abbreviate_value, format_one_line, nearest
+from slipstream.system.code_pickler import pickle_with_code
 
 IMPORTABLE = re.compile(r".+:[\w.]+")
 ROLES = ("actor", "critic")
@@ -137,13 +136,13 @@ def make_source(given: Any) -> NetworkSource:
 def _pack(given: Any) -> bytes:
     """Keras pickles a model in its file format, which names the user's classes without their code."""
     if isinstance(given, type) or not hasattr(given, "get_weights"):
-        return bytes(cloudpickle.dumps(({}, _pickle_with_hooks(given))))
+        return pickle_with_code(({}, _pickle_with_hooks(given)))
     classes = {type(each).__name__: type(each) for each in given._flatten_layers()}
     own = {name: kind for name, kind in classes.items() if not kind.__module__.startswith("keras.")}
     if "Lambda" not in classes:  # its function would lose its globals
         with suppress(Exception):
-            _unpack(packed := cloudpickle.dumps((own, cloudpickle.dumps((given, [])))))
-            return bytes(packed)
+            _unpack(packed := pickle_with_code((own, pickle_with_code((given, [])))))
+            return packed
     raise TypeError("Keras cannot save and load this model; a function that makes it would train in processes")
 
 
@@ -165,7 +164,7 @@ def _pickle_with_hooks(given: Any) -> bytes:
         hooks = [(parameter, hook) for parameter in given.parameters() for hook in list_hooks(parameter)]
     with warnings.catch_warnings():
         warnings.filterwarnings("ignore", "backward hook")
-        return bytes(cloudpickle.dumps((given, hooks)))
+        return pickle_with_code((given, hooks))
 
 
 def _copy_instance(module: Any) -> Any:

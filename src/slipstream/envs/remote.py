@@ -16,6 +16,7 @@ import cloudpickle
 
 from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.errors import ConfigError, RunFailed, SlipstreamError
+from slipstream.system.code_pickler import CodePickler
 from slipstream.system.files import wait_for_pipe
 from slipstream.system.process_state import export_process_state, inherit_process_state, list_interpreter_flags
 from slipstream.system.resources import is_asleep
@@ -81,7 +82,7 @@ class Remote(Generic[Held]):
         assert self.process.stdin is not None
         assert self.process.stdout is not None
         try:
-            cloudpickle.dump(function, self.process.stdin)
+            CodePickler(self.process.stdin).dump(function)
             self.process.stdin.flush()
             end = time.monotonic() + patience
             while time.monotonic() < end and not wait_for_pipe(self.process.stdout.fileno(), 0.1):

@@ -7,14 +7,13 @@ import io
 from contextlib import suppress
 from operator import attrgetter
 
-import cloudpickle
-
 from slipstream.envs.factories import FILE_MODULES, import_env_module
+from slipstream.system.code_pickler import CodePickler
 
 ATTEMPTS = 5
 
 
-class JobPickler(cloudpickle.Pickler):  # type: ignore[misc]
+class JobPickler(CodePickler):
     """Sends a class or function of `FILE.py:NAME` by its file, which the other process then imports."""
 
     def reducer_override(self, value: object) -> object:

@@ -11,7 +11,6 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
-import cloudpickle
 import gymnasium as gym
 import numpy as np
 
@@ -25,6 +24,7 @@ from slipstream.envs.families.gym import EnvFactory
 from slipstream.envs.running_statistics import OBSERVATION_STATISTICS, REWARD_STATISTICS
 from slipstream.errors import ArgumentError
 from slipstream.sb3 import original
+from slipstream.system.code_pickler import pickle_with_code
 from slipstream.warning import warn
 
 Factory = Callable[[], gym.Env[Any, Any]]
@@ -217,7 +217,7 @@ class SubprocVecEnv(DummyVecEnv):
         """`start_method` has no effect, as workers are started by Slipstream's launcher."""
         frozen = None
         with suppress(Exception):  # what cannot be pickled stays in this process
-            frozen = pickle.loads(cloudpickle.dumps(list(env_fns)))
+            frozen = pickle.loads(pickle_with_code(list(env_fns)))
         super().__init__(frozen or env_fns, private=frozen is not None)
 
 

@@ -11,12 +11,12 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-import cloudpickle
 import gymnasium as gym
 from gymnasium.utils import EzPickle
 
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
+from slipstream.system.code_pickler import CodePickler
 
 BORROWED = "_slipstream_borrowed"  # attribute of an environment that its owner closes
 MAX_PYBULLET_CLIENTS = 1_024
@@ -40,7 +40,7 @@ def list_layers(env: object) -> Iterator[Any]:
         env = next((inner[name] for name in ("env", "aec_env") if hasattr(inner.get(name), "step")), None)
 
 
-class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+class _Pickler(CodePickler):
     """Copies an environment's attributes, where `EzPickle` would construct it again and lose what was changed since.
 
     With `hollow`, attributes that cannot be copied (connections, devices) are left out and no constructor runs.

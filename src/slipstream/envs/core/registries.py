@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-import cloudpickle
+from slipstream.system.code_pickler import CodePickler
 
 Entries = dict[str, Any]  # by their ids, in the library's own types
 GYMNASIUM = "gymnasium"
@@ -116,7 +116,7 @@ def _find_game_type(game: type) -> Any:
     return None
 
 
-class _EntryPickler(cloudpickle.Pickler):  # type: ignore[misc]
+class _EntryPickler(CodePickler):
     """The class of a script is pickled with its metaclass and its globals, which OpenSpiel cannot pickle."""
 
     def reducer_override(self, thing: object) -> Any:
