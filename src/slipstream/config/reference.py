@@ -5,9 +5,7 @@ from __future__ import annotations
 import ast
 import dataclasses
 import functools
-import inspect
 import itertools
-import textwrap
 import types
 import typing
 from collections.abc import Iterator
@@ -15,6 +13,7 @@ from contextlib import suppress
 
 from slipstream.config.declarations import Declaration, read_declarations
 from slipstream.config.run import Run
+from slipstream.system.syntax_trees import parse_definition
 
 TITLES = {
     "general": "Algorithm, budget, workers, devices and exploration.",
@@ -39,7 +38,7 @@ def read_field_docs(cls: type) -> dict[str, str]:
     texts: dict[str, str] = {}
     for superclass in reversed(cls.__mro__[:-1]):
         with suppress(OSError, TypeError):  # a class without a source file
-            (definition,) = ast.parse(textwrap.dedent(inspect.getsource(superclass))).body
+            (definition,) = parse_definition(superclass).body
             for field, below in itertools.pairwise(typing.cast(ast.ClassDef, definition).body):
                 if isinstance(field, ast.AnnAssign) and isinstance(below, ast.Expr):
                     texts[ast.unparse(field.target)] = " ".join(ast.literal_eval(below.value).split())

@@ -6,7 +6,6 @@ import ast
 import dis
 import inspect
 import itertools
-import textwrap
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from enum import Enum, auto
@@ -17,6 +16,7 @@ import numpy as np
 
 from slipstream.envs.controller_parameters import convert_like, find_attribute, find_holders, is_numeric, list_numbers
 from slipstream.errors import ConfigError
+from slipstream.system.syntax_trees import parse_definition
 
 CONSTRUCTORS = ("__init__", "__post_init__")
 # Makes an episode's controller with some values, of which some are class constants.
@@ -180,7 +180,7 @@ def _is_read_from_class(kind: type, name: str) -> bool:
             if is_class and (following.opname, following.argval) == ("LOAD_ATTR", name):
                 return True
     with suppress(OSError, TypeError, SyntaxError, ValueError):  # a class of a console has no source
-        (definition,) = ast.parse(textwrap.dedent(inspect.getsource(kind))).body
+        (definition,) = parse_definition(kind).body
         parts = [each.args if isinstance(each, ast.FunctionDef) else each for each in ast.iter_child_nodes(definition)]
         names = [node for part in parts for node in ast.walk(part) if isinstance(node, ast.Name)]
         return any(node.id == name and isinstance(node.ctx, ast.Load) for node in names)

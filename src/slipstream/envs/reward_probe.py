@@ -11,7 +11,6 @@ import copy
 import functools
 import inspect
 import sys
-import textwrap
 from collections.abc import Hashable, Iterator
 from contextlib import contextmanager, suppress
 from types import FrameType
@@ -27,6 +26,7 @@ from slipstream.envs.core.reset_modes import keep_global_generators
 from slipstream.errors import USER_ERRORS
 from slipstream.rollout import Array
 from slipstream.system.resources import read_own_clock
+from slipstream.system.syntax_trees import parse_definition
 
 EPISODES = 8  # before the one that is compared
 STEPS = 32  # of each
@@ -102,7 +102,7 @@ def may_change_rewards(wrapper: object) -> bool:
 def _passes_reward_on(step: Any) -> bool:
     """Tell whether a method returns the inner step's result, or the reward that it has unpacked from that."""
     try:
-        nodes = list(ast.walk(ast.parse(textwrap.dedent(inspect.getsource(step)))))
+        nodes = list(ast.walk(parse_definition(step)))
     except (OSError, SyntaxError):  # a class of a console has no source
         return False
 

@@ -10,6 +10,7 @@ from slipstream.config.machine import is_installed
 from slipstream.config.presets import find_preset
 from slipstream.config.registry import KINDS, list_built_in_names, list_entry_points
 from slipstream.config.values import Json
+from slipstream.system.syntax_trees import parse_text
 
 NEEDS = {  # module of an entry point -> (package it imports, extra or None)
     "gymnasium.envs.box2d": ("Box2D", "box2d"),
@@ -81,7 +82,7 @@ def list_components() -> dict[str, dict[str, str]]:
 
 
 def _read_summary_line(file: Path) -> str:
-    tree = ast.parse(file.read_text(encoding="utf-8"))  # importing a rule would import torch
+    tree = parse_text(file.read_text(encoding="utf-8"))  # importing a rule would import torch
     text = (ast.get_docstring(tree) or "").partition("\n")[0]
     return text.split(": ", 1)[-1]
 

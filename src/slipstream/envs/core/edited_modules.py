@@ -12,6 +12,8 @@ from types import CodeType, FunctionType, ModuleType
 
 import psutil
 
+from slipstream.system.syntax_trees import parse_text
+
 CLOCK_SLACK_SECONDS = 2.0  # by which the start of a process may be misjudged
 MAX_DECORATORS = 4
 
@@ -24,7 +26,7 @@ def is_edited(module: ModuleType) -> bool:
     with suppress(OSError, SyntaxError, ValueError, psutil.Error):  # a worker reports a file that it cannot import
         file = Path(module.__file__ or "")
         if file.stat().st_mtime > psutil.Process().create_time() - CLOCK_SLACK_SECONDS:
-            tree = ast.parse(file.read_bytes())
+            tree = parse_text(file.read_bytes())
             functions = [each for each in _list_functions(module) if each.__code__.co_filename == str(file)]
             imported = {part for each in functions for part in _describe_code(each.__code__)}
             if not imported <= set(_describe_code(compile(tree, file, "exec", dont_inherit=True))):

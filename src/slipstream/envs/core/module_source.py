@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from types import ModuleType
 
 from slipstream.config.pinned_sources import read_code
+from slipstream.system.syntax_trees import parse_text
 
 Variable = tuple[str, str]  # the class, which is empty for one of the module, and the name
 Function = ast.FunctionDef | ast.AsyncFunctionDef
@@ -55,7 +56,7 @@ def read_source(module: ModuleType) -> ModuleSource:
 def parse_source(text: bytes | str) -> ast.Module:
     """Parse source; that with an error counts as empty."""
     with suppress(SyntaxError, ValueError):
-        return ast.parse(text)
+        return parse_text(text)
     return ast.Module([], [])
 
 

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import ast
-import inspect
 import re
-import textwrap
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
@@ -14,6 +12,7 @@ import torch
 from torch import Tensor, nn
 
 from slipstream.nets.own.form import LOG_STD, LOG_VARIANCE, MEANS, STD, VARIANCE
+from slipstream.system.syntax_trees import parse_definition
 
 VALUE = "a value"
 WORDS = {
@@ -73,7 +72,7 @@ def _list_reached_parameters(output: Tensor, module: nn.Module) -> set[str]:
 def _list_returned_texts(function: Callable[..., Any]) -> list[str]:
     """Return the leading names of the only returned tuple. Arguments and method calls say nothing about a meaning."""
     with suppress(OSError, TypeError, SyntaxError):  # there is no source
-        tree = ast.parse(textwrap.dedent(inspect.getsource(function)))
+        tree = parse_definition(function)
         returned = [node.value for node in ast.walk(tree) if isinstance(node, ast.Return)]
         if len(returned) == 1 and isinstance(returned[0], ast.Tuple):
             leading = []

@@ -17,6 +17,7 @@ from slipstream.envs import factories
 from slipstream.envs.core.registrations import select_own_specs
 from slipstream.envs.core.user_modules import find_user_modules, is_users_module
 from slipstream.processes.pickling import pickle_job
+from slipstream.system.syntax_trees import parse_text
 from slipstream.training.cluster.user_code import list_named_files
 
 MAX_PATH_CHARACTERS = 1_000
@@ -75,7 +76,7 @@ def _read_literals(files: Iterable[Path]) -> set[str]:
     waiting = list(files)
     for file in waiting:
         with suppress(OSError, SyntaxError, ValueError):
-            for node in _walk_imported_code(ast.parse(file.read_bytes())):
+            for node in _walk_imported_code(parse_text(file.read_bytes())):
                 if isinstance(node, ast.Constant) and isinstance(node.value, str):
                     texts.add(node.value)
                 elif isinstance(node, ast.JoinedStr):
