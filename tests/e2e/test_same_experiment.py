@@ -247,3 +247,17 @@ def test_an_edit_during_a_run_does_not_reach_its_next_workers(env: str, import_m
     options = QUICK | {"backend": "process", "algorithm": "a3c", "total_steps": 10**6, "verdict": True}
     run = ss.train(env, run="run", on_episode=edit, **options)
     assert set(returns) == {run.verdict.mean} == {1}
+
+
+@pytest.mark.trains
+def test_no_test_of_an_edited_simulator_replaces_a_verdict(import_market: Importer) -> None:
+    run = ss.train(import_market().Market, total_steps=64, run="run", **QUICK)
+    import_market(MARKET.replace("+ rebate", "- rebate"))
+    assert ss.judge(run.directory, 12, show="none").mean == 1  # the run had no test yet
+    import_market(MARKET + "\ndef rule(obs):\n    return 0\n")
+    assert ss.judge(run.directory, 12, show="none").mean == 1
+    for old, new in [("_tax = 1,", "_tax = 5,"), ("return PRICE", "return -PRICE"), ("bonus = 0", "bonus = 2")]:
+        import_market(MARKET.replace(old, new))
+        with pytest.raises(ss.ConfigError, match=r"own_market\.py:Market has been edited"):
+            ss.judge(run.directory, 12, show="none")
+    assert ss.evaluate(run.directory, episodes=2).mean == 3

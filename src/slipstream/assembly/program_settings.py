@@ -18,6 +18,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
+from slipstream.assembly.simulator_classes import describe_classes
 from slipstream.config import arguments
 from slipstream.config.scenario_lists import identify_value
 from slipstream.config.user_objects import ModuleState, SettingKey, UserObjects
@@ -43,6 +44,9 @@ def describe_program_settings(objects: UserObjects, envs: list[object]) -> Json:
     if unset := [name for name in variables if name not in os.environ and not PLACE.search(name.upper())]:
         program["unset"] = unset
     program["code"] = compute_code_checksum(envs)
+    kinds = {type(layer) for layer in layers}
+    if classes := describe_classes(kinds, (kind.__name__ for kind in kinds)):
+        program["classes"] = classes
     if objects.module_state is not None and program["values"]:
         program["origin"] = objects.module_state.origin
     reads_arguments = has_read_arguments()

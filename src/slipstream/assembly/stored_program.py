@@ -25,6 +25,7 @@ from slipstream.assembly.program_settings import (
     name_setting,
     read_program,
 )
+from slipstream.assembly.simulator_classes import list_edited_classes
 from slipstream.config import arguments
 from slipstream.config.run import Run
 from slipstream.config.scenario_lists import identify_value
@@ -216,6 +217,17 @@ def require_same_settings(objects: UserObjects) -> None:
         raise ConfigError(
             f"env: this program has other values of {', '.join(names)} than the run had, so it would test another "
             "simulator; give them the run's values, which its parts.json has, or use `eval`"
+        )
+
+
+def require_unedited_simulator(run: Run, objects: UserObjects) -> None:
+    """Raise ConfigError if the code of a stored run's simulator has been edited since it was last trained."""
+    if objects.program is None or "classes" not in objects.program.record:
+        return
+    if edited := list_edited_classes(objects.program.record["classes"], _import_code(run, objects)):
+        raise ConfigError(
+            f"env: {', '.join(edited)} has been edited since the run, so its verdict would mix two simulators; `eval` "
+            "plays the edited one, and `resume` with more steps trains and tests on it"
         )
 
 

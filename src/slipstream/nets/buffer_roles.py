@@ -75,7 +75,9 @@ def _find_methods(
     found: list[str] = []
     fixed = {each for part in module.modules() if STAYS_IN_EVAL_MODE in vars(part) for each in part.modules()}
     for path, part in reversed(list(module.named_modules())):
-        for name in () if part in fixed else filter(names.fullmatch, dir(type(part))):
+        if part in fixed:
+            continue
+        for name in filter(names.fullmatch, dir(type(part))):
             changed = _try_method(module, getattr(part, name), get_arguments(path))
             if changed and not set(changed) & {*known, *found}:
                 methods[path] = name

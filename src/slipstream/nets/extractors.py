@@ -70,7 +70,9 @@ class ExtractorTorso(nn.Module):
         ]
         widths = [self.extractor.features_dim, *hidden]
         self.layers, self.out_features = nn.ModuleList(nn.Linear(*pair) for pair in pairwise(widths)), widths[-1]
-        for module in self.modules() if orthogonal else ():
+        if not orthogonal:
+            return
+        for module in self.modules():
             if isinstance(module, nn.Linear | nn.Conv2d) and module.weight.requires_grad:
                 nn.init.orthogonal_(module.weight, math.sqrt(2))
                 if module.bias is not None and module.bias.requires_grad:

@@ -69,5 +69,6 @@ def set_module_mode(module: nn.Module, is_training: bool) -> None:
         for part in module.modules():
             if STAYS_IN_EVAL_MODE in vars(part):
                 part.eval()
-    for name in vars(module)[ROLES].noise if ROLES in vars(module) else ():
-        locate_tensor(module, name)[0].training = True
+    if ROLES in vars(module):
+        for name in vars(module)[ROLES].noise:
+            locate_tensor(module, name)[0].training = True

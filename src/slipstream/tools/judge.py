@@ -10,6 +10,7 @@ from pathlib import Path
 
 from slipstream.assembly.metrics import list_missing_metrics
 from slipstream.assembly.network_source import choose_own_code
+from slipstream.assembly.stored_program import require_unedited_simulator
 from slipstream.config.files import run_from_dict
 from slipstream.config.run import Run
 from slipstream.config.scenario_lists import count_listed_episodes, select_split
@@ -95,6 +96,9 @@ def judge(
         raise ConfigError(f"metrics: {explain_missing_metrics(missing)}")
     episodes = count_episodes(select_split(options, "test"), objects, episodes, is_given=False)
     objects = capture_program(loaded, objects)
+    last = read_last_verdict(directory)
+    if last is not None and last.fresh:  # without a test, the edit may have mended what prevented one
+        require_unedited_simulator(options, objects)
     summary = read_summary(directory)
     tested = count_tested_episodes(loaded, read_proof(directory))
     if episodes is not None and episodes < tested and not count_listed_episodes(options, objects, "test"):

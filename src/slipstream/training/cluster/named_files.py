@@ -42,8 +42,9 @@ def list_code_texts(run: Run, objects: UserObjects) -> set[str]:
     things += [objects.controller or run.init, *objects.anchors.values(), *objects.arguments.values()]
     spec = select_own_specs(objects.registered).get(run.env.rpartition(":")[2])
     texts = set(_list_pickled_texts(things)) | set(_list_pickled_texts(spec))
-    for data in objects.module_state.values.values() if objects.module_state else ():
-        texts.update(_read_pickle(data))
+    if objects.module_state:
+        for data in objects.module_state.values.values():
+            texts.update(_read_pickle(data))
     modules = [module for thing in things for module in find_user_modules(thing) if is_users_module(module)]
     files = {str(module.__file__) for module in modules} | set(list_named_files([run_to_dict(run), *things]))
     files |= {str(module.__file__) for module in factories.FILE_MODULES.values() if module.__name__ in texts}
