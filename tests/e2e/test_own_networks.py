@@ -224,7 +224,7 @@ class Level(gym.Env):
     [
         (own.ActsAndEvaluates, "standardizer.level", {"algorithm": "a3c", "workers": 4, "update": "lock"}),
         (own.WithBatchNorm, "norm.running_mean", {"algorithm": "a3c", "workers": 1, "copies": 1}),
-        slow(own.WithBatchNorm, "norm.running_mean", {"algorithm": "a3c", "update": "hogwild"}),
+        (own.WithBatchNorm, "norm.running_mean", {"algorithm": "a3c", "workers": 1, "update": "hogwild"}),
     ],
 )
 def test_running_statistics_follow_the_data_and_come_back_as_buffers(

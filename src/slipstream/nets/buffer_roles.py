@@ -34,7 +34,7 @@ def find_roles(module: nn.Module, call: Callable[[], object], obs: Tensor, title
             with watch_inputs(module, [path for path, _ in module.named_modules()]) as inputs:
                 called = _list_changes(module, call)
             redraws, noise = _find_methods(module, REDRAWS, lambda path: (), called)
-            updates, updated = _find_methods(module, UPDATES, lambda path: (inputs.get(path, obs),), called)
+            updates, updated = _find_methods(module, UPDATES, lambda path: (inputs.get(path, [obs])[-1],), called)
         finally:
             set_module_mode(module, is_training=False)
     for name in (*called, *noise, *updated):
@@ -43,13 +43,13 @@ def find_roles(module: nn.Module, call: Callable[[], object], obs: Tensor, title
 
 
 @contextmanager
-def watch_inputs(module: nn.Module, paths: list[str]) -> Iterator[dict[str, Tensor]]:
-    """Collect the tensor with which each of these modules is last called."""
-    inputs: dict[str, Tensor] = {}
+def watch_inputs(module: nn.Module, paths: list[str]) -> Iterator[dict[str, list[Tensor]]]:
+    """Collect the tensors with which each of these modules is called, such as one for each timestep."""
+    inputs: dict[str, list[Tensor]] = {}
 
     def note_input(path: str, arguments: tuple[object, ...]) -> None:
         if arguments and isinstance(arguments[0], Tensor):
-            inputs[path] = arguments[0].detach()
+            inputs.setdefault(path, []).append(arguments[0].detach())
 
     with ExitStack() as hooks:
         for path in paths:

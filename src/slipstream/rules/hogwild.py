@@ -64,13 +64,12 @@ class Rule:
             begun, staleness = perf_counter(), version - contribution.version
             row[Counter.WRITES_BEGUN] += 1
             if contribution.rows:
-                gradient = self.optimizer.compensated(slot, contribution) if staleness else contribution.gradient
                 rate, by_kl = self.learning_rate(steps), self.optimizer.by_kl
                 if by_kl is not None:
                     rate *= (factor := by_kl.factor(slot))
                     if len(contribution.sums):
                         slot.optimizer[step_size.STATE][0] = by_kl.after(factor, [contribution])
-                self.optimizer.step(slot, gradient, self.optimizer.slower(rate, staleness))
+                self.optimizer.step_in_place(slot, contribution, rate, staleness)
                 self.optimizer.target(slot, version + 1)
             row[Counter.WRITES_DONE] += 1
             store.spans.add(Counter.T_APPLY, begun, version + 1, staleness)

@@ -248,8 +248,7 @@ class SharedOptimizer:
         direction = used[0].direction if mean is used[0].gradient else None
         replica = used[0].worker if self.replicas else 0
         self.step(slot, mean, rate, replica, direction)
-        for span in self.buffers:  # one worker's values agree with each other, which a mean or a sum of changes may not
-            self.states[id(slot), replica].arrays[0][span] = used[0].gradient[span]
+        self._take_buffers(slot, used[0], replica)
         if self.replicas:
             np.mean(slot.optimizer["replicas"].reshape(self.replicas, -1), 0, out=slot.weights)
         numbers[VERSION] = version + 1
@@ -257,6 +256,21 @@ class SharedOptimizer:
             self.target(slot, version + 1)
         slot.source = None
         return True
+
+    def step_in_place(self, slot: Slot, contribution: Contribution, learning_rate: float, staleness: int) -> None:
+        """Apply one contribution to the weights and buffers of a slot that others may be changing too."""
+        gradient = self.compensated(slot, contribution) if staleness else contribution.gradient
+        if self.buffers:
+            gradient = gradient.copy()
+        for span in self.buffers:
+            gradient[span] = 0
+        self.step(slot, gradient, self.slower(learning_rate, staleness))
+        self._take_buffers(slot, contribution, replica=0)
+
+    def _take_buffers(self, slot: Slot, contribution: Contribution, replica: int) -> None:
+        """One worker's values agree with each other, which a mean or a sum of changes may not."""
+        for span in self.buffers:
+            self.states[id(slot), replica].arrays[0][span] = contribution.gradient[span]
 
     def merge_moments(self, slot: Slot, moments: NDArray[np.float64]) -> None:
         """Add a contribution's moments to the slot's; the weights follow statistics that forget."""

@@ -27,17 +27,26 @@ SATURATED = 1 - 1e-6  # of an action, whose inverse tanh must be finite
 def call_critic(critic: nn.Module, layout: str, task: Task, obs: Tensor, action: Tensor) -> list[Tensor]:
     """Return a critic's outputs, one for each of its twins; `action` is in the environment's units."""
     result = critic(LAYOUTS[layout](obs.float().clone(), task), action.clone())
-    return [output for _, output in name_outputs(result, Form(layout, ""))]
+    outputs = [output for _, output in name_outputs(result, Form(layout, ""))]
+    if len(outputs) == 1 and isinstance(outputs[0], Tensor) and outputs[0].dim() == 3 and len(outputs[0]) == len(obs):
+        return list(outputs[0].unbind(1))  # [B, twins, quantiles]
+    return outputs
 
 
 @contextmanager
-def _hold_constant(module: nn.Module) -> Iterator[None]:
-    trained = [each for each in module.parameters() if each.requires_grad]
+def _hold_constant(critics: list[nn.Module]) -> Iterator[None]:
+    """A batch's own statistics would cancel any change that all its actions share, so the running ones serve."""
+    trained = [each for critic in critics for each in critic.parameters() if each.requires_grad]
+    training = [critic for critic in critics if critic.training]
     for parameter in trained:
         parameter.requires_grad_(False)
+    for critic in training:
+        set_module_mode(critic, is_training=False)
     try:
         yield
     finally:
+        for critic in training:
+            set_module_mode(critic, is_training=True)
         for parameter in trained:
             parameter.requires_grad_(True)
 
@@ -103,7 +112,7 @@ class OwnActorCritic(Policy):
     def q_values(self, obs: Tensor, action: Tensor, frozen: bool = False) -> Tensor:
         """See `ActorCritic.q_values`."""
         action = self.middle + self.stretch * action
-        with self._make_autocast(obs), _hold_constant(self.network["critics"]) if frozen else nullcontext():
+        with self._make_autocast(obs), _hold_constant(self._list_critics()) if frozen else nullcontext():
             outputs = [call_critic(each, self.critic_layout, self.task, obs, action) for each in self._list_critics()]
         twins = [twin.float().reshape(-1, self.critics.quantiles) for own in outputs for twin in own]
         return torch.stack(twins)

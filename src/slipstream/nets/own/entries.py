@@ -95,6 +95,9 @@ def list_entries(module: nn.Module, task: Task) -> list[str]:
     known = [] if task.by_value else [CLEANRL, RSL_RL, PI_AND_V]
     if not _takes_one_argument(getattr(module, "evaluate", None)):  # many others have these two names
         known = [name for name in known if name != RSL_RL]
+    layers = [each for each in ("pi", "v") if isinstance(getattr(module, each, None), nn.Module)]
+    if own and layers:  # `forward` may prepare their input
+        known = [name for name in known if name != PI_AND_V]
     return own + [name for name in known if all(hasattr(module, method) for method in CONVENTIONS[name][0])]
 
 

@@ -22,6 +22,8 @@ def write_example(module: nn.Module, task: Task) -> str:
     entries = [_write_policy(task), *(['"value": self.critic(x)'] if task.needs_value else [])]
     entries += ['"state": state'] if is_recurrent else []
     lines.append(f"return {{{', '.join(entries)}}}")
+    if task.head.kind == "gaussian":
+        lines.append('# or "distribution": any of torch.distributions, such as Beta(alpha, beta)')
     return "    " + "\n        ".join(lines) + f"\nTo leave the class as it is, give forward=lambda net, x{state}: ..."
 
 

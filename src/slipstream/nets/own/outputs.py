@@ -25,6 +25,7 @@ LOG_STD = re.compile(r"log_?(std|sigma|scale)", re.I)
 SPREAD = re.compile(r"std|sigma|(^|_|log)var", re.I)
 SUM_TOLERANCE = 0.02  # of probabilities, to which people add a little to keep their logarithm finite
 SIGN_TRIALS = 6
+SYNONYMS = {"loc": "mean", "mu": "mean", "scale": "std", "sigma": "std", "aux_loss": "loss", "dist": "distribution"}
 SPREADS = (forms.STD, forms.LOG_STD, forms.VARIANCE, forms.LOG_VARIANCE)
 POLICIES = {"logits": LOGITS, "probs": PROBABILITIES, "distribution": DISTRIBUTION, "mean": MEANS, "q": Q_VALUES}
 
@@ -66,6 +67,12 @@ def _are_probabilities(output: Tensor, task: Task) -> bool:
     return bool((output >= 0).all()) and all(
         torch.allclose(part.sum(1), torch.ones(ROWS), atol=SUM_TOLERANCE) for part in parts
     )
+
+
+def _suggest_names(name: str, present: dict[int, str]) -> list[str]:
+    if name in SYNONYMS:
+        return [SYNONYMS[name]]
+    return nearest(name, [each for each in NAMES if each not in present.values()], 1)
 
 
 @dataclass(frozen=True)
@@ -112,7 +119,7 @@ class OutputReader:
         except Unclear:
             if any(unknown):
                 name = next(filter(None, unknown))
-                hint = "".join(f" (did you mean {near!r}?)" for near in nearest(name, NAMES, 1))
+                hint = "".join(f" (did you mean {near!r}?)" for near in _suggest_names(name, names))
                 raise Unclear(f"{name!r}{hint} is none of the names {', '.join(NAMES)}") from None
             raise
 

@@ -20,6 +20,7 @@ from slipstream.nets.own.checks import are_close, compute_outputs
 from slipstream.nets.own.draws import ROWS, draw_observations, draw_weights
 from slipstream.nets.own.examination import describe_form, settle_form
 from slipstream.nets.own.form import ACTIONS, UNIT_ACTIONS, Form
+from slipstream.nets.own.outputs import describe_outputs
 from slipstream.nets.own.probe import describe_error, describe_input, refuse_form
 from slipstream.nets.own.signature import compute_signature, draw_stored_tensors
 from slipstream.nets.own.task import Task
@@ -114,7 +115,8 @@ def _find_critic_form(
         widths = {each.numel() / ROWS if isinstance(each, Tensor) else 0 for each in outputs}
         if widths != {critics.quantiles}:
             wanted = "one Q-value" if critics.quantiles == 1 else f"{critics.quantiles} quantiles (algo.quantiles)"
-            problem = f"should return {wanted} for each row"
+            shapes = describe_outputs([("", each) for each in outputs])
+            problem = f"should return {wanted} for each row, and returns {shapes}; network_kwargs gives other sizes"
         elif critics.count % len(outputs):
             problem = f"returns {len(outputs)} twins, which do not divide algo.critics, {critics.count}"
         else:

@@ -98,4 +98,17 @@ def find_distribution_problem(outputs: list[Any], task: Task, rows: int) -> str:
         return "this algorithm needs a Normal, which may be squashed by tanh"
     if len(outputs) > 1 or (first.batch_shape + first.event_shape).numel() != rows * task.width:
         return f"there should be one distribution of {task.width} actions for each observation"
+    if task.has_critics and not _reaches_bounds(first, task):
+        return "its tanh is stretched to another range than that of the actions; narrow the action space instead"
     return "these actions need a continuous distribution" if first.support.is_discrete else ""
+
+
+def _reaches_bounds(distribution: Any, task: Task) -> bool:
+    """Tell whether the transforms after a tanh change nothing, or stretch it as Slipstream does."""
+    inner = unwrap_distribution(distribution)
+    if not isinstance(inner, distributions.TransformedDistribution):
+        return True
+    units = torch.tensor([-1.0, 1.0]).reshape(2, 1, 1)
+    ends = distributions.ComposeTransform(inner.transforms[1:])(units)
+    bounds = torch.from_numpy(task.middle) + torch.from_numpy(task.stretch) * units
+    return any(torch.allclose(ends, each.to(ends.dtype), rtol=1e-4, atol=1e-5) for each in (units, bounds))

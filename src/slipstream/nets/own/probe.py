@@ -120,12 +120,13 @@ class _Search:
         is_keras = isinstance(module, KerasModule)
         has_sequences = is_keras or any(isinstance(each, nn.RNNBase) for each in module.modules())
         axes = (None, 1, 0) if has_sequences and layout != inputs.DICTIONARY else (None,)
-        for axis in axes if state else ():
-            yield from (Form(layout, call, axis, state) for call in inputs.CALLS if call != inputs.STATELESS)
-        for axis in axes if self.declared else ():
-            for call in ("forward(x, state)", "forward(x, *state)"):
+        if state:
+            for axis in axes:
+                yield from (Form(layout, call, axis, state) for call in inputs.CALLS if call != inputs.STATELESS)
+        if self.declared:
+            for axis, call in itertools.product(axes, ("forward(x, state)", "forward(x, *state)")):
                 yield Form(layout, call, axis, declared=self.declared)
-        if not self.declared:
+        else:
             yield Form(layout, inputs.STATELESS)
 
     def _add_masks(self, form: Form) -> Iterator[Form]:
@@ -133,7 +134,8 @@ class _Search:
         places = [place for place, name in enumerate(required) if place and MASK.search(name)]
         if not places:
             yield form
-        for place in (places[:1] or [IN_DICTIONARY]) if self.task.head.choices else ():
+        if self.task.head.choices:
+            place = places[0] if places else IN_DICTIONARY
             for is_inverted, kind in itertools.product((False, True), ("bool", "float")):
                 yield replace(form, mask=place, mask_type=kind, is_mask_inverted=is_inverted)
 
@@ -164,8 +166,10 @@ class _Search:
 
     def _count_noise(self, form: Form, state: torch.Tensor) -> int:
         """Count the draws of noisy layers. Draws that grow with the batch are samples, which are refused later."""
+        if form.rows != WHOLE_BATCH:
+            return 0
         counts = []
-        for rows in (ROWS, 2) if form.rows == WHOLE_BATCH else ():
+        for rows in (ROWS, 2):
             with StoredNoise() as noise, torch.no_grad():
                 call_named(self.module, form, self.task, self.obs[:rows], state[:rows])
             counts.append(noise.count)

@@ -13,8 +13,10 @@ from torch import Tensor, nn
 
 from slipstream.config.values import Json
 from slipstream.errors import USER_ERRORS
-from slipstream.nets.buffer_roles import UPDATES
+from slipstream.nets.buffer_roles import UPDATES, watch_inputs
 from slipstream.nets.buffers import gather_roles, list_weights, locate_tensor, undo_changes
+from slipstream.nets.copies import copy_module
+from slipstream.nets.frozen import STAYS_IN_EVAL_MODE
 from slipstream.nets.own.checks import are_close, copy_numbers, list_attributes, name_differences, use_mode
 from slipstream.nets.own.declared_state import list_leaves
 from slipstream.nets.own.draws import draw_tensor
@@ -58,7 +60,9 @@ def _blame_zero_buffers(network: nn.Module, zero: dict[str, nn.Parameter], compu
     """A gradient of 0 may be chance, unless it is due to a buffer of zeros that nothing will change."""
     roles = gather_roles(network)
     reasons: Json = {}
-    for name, buffer in network.named_buffers() if zero else ():
+    if not zero:
+        return reasons
+    for name, buffer in network.named_buffers():
         if buffer.is_floating_point() and not buffer.any() and name not in (*roles.statistics, *roles.noise):
             with use_mode(network, is_training=True):
                 buffer.copy_(draw_tensor(network, buffer, np.random.default_rng(5)))
@@ -88,6 +92,8 @@ def find_outside_weights(
     for name, value in outside.items():
         if _has_running_statistics(value) and _is_read(vars(value), lambda: compute(module), expected):
             return f"{name} keeps statistics that the state_dict lacks. Make it an nn.Module with buffers"
+    if updated := _find_updated_attributes(module, compute):
+        return f"{updated}, which the state_dict lacks and workers do not share. Keep that with register_buffer"
     if counter := _find_counter(module, compute):
         return f"{counter} changes with each call and affects the outputs, which workers do not share"
     if not any(isinstance(value, Tensor | np.ndarray) for value in outside.values()):
@@ -104,6 +110,29 @@ def find_outside_weights(
 
 def _has_running_statistics(value: object) -> bool:
     return not isinstance(value, nn.Module) and hasattr(value, "__dict__") and any(map(UPDATES.fullmatch, dir(value)))
+
+
+def _find_updated_attributes(original: nn.Module, compute: Callable[[nn.Module], Tensor]) -> str:
+    """Say what a normalizer's method changes besides buffers, such as a count that is a Python number."""
+    methods = [
+        (path, name)
+        for path, part in original.named_modules()
+        for name in filter(UPDATES.fullmatch, dir(type(part)))
+        if path and STAYS_IN_EVAL_MODE not in vars(part)
+    ]
+    if not methods:
+        return ""
+    module = copy_module(original)
+    with watch_inputs(module, [path for path, _ in methods]) as inputs:
+        compute(module)
+    for path, name in methods:
+        before = copy_numbers(module)
+        with suppress(Exception), torch.no_grad():  # it is for something else
+            getattr(module.get_submodule(path), name)(inputs[path][-1] + 1)  # it has seen this input
+        after = {key: value for key, value in copy_numbers(module).items() if key not in module.state_dict()}
+        if changed := name_differences(before, after):
+            return f"{path}.{name}() changes {changed}"
+    return ""
 
 
 def _is_read(values: dict[str, Any], compute: Callable[[], Tensor], expected: Tensor) -> bool:
@@ -137,7 +166,9 @@ def _find_counter(module: nn.Module, compute: Callable[[nn.Module], Tensor]) -> 
 
 def find_other_initial_state(module: nn.Module, form: Form) -> str:
     """A recurrent layer starts from zeros, unless the module has `initial_state`."""
-    for name in filter(INITIAL_STATES.fullmatch, dir(type(module))) if form.state else ():
+    if not form.state:
+        return ""
+    for name in filter(INITIAL_STATES.fullmatch, dir(type(module))):
         for arguments in ((), (1,)):
             with suppress(*USER_ERRORS):
                 if any(

@@ -31,9 +31,10 @@ from slipstream.warning import warn
 
 def _may_learn_in_training_mode(run: Run, network: Network) -> bool:
     """A policy must give the probabilities with which it has acted. Dropout may change them, but not in a ratio."""
+    has_statistics = gather_roles(network).is_updated_by_calls
     if run.traits.by_value or run.traits.critics:
-        return True
-    return not (has_probability_ratio(run) or gather_roles(network).is_updated_by_calls)
+        return not (has_statistics and network.state_size)  # a timestep of sequences has too few rows for statistics
+    return not (has_probability_ratio(run) or has_statistics)
 
 
 class Backward:

@@ -48,14 +48,14 @@ class BufferUpdates:
                 for path, method in self.roles.redraws.items() if is_last else ():
                     getattr(self.network.get_submodule(path), method)()
 
-    def _update_statistics(self, calls: dict[nn.Module, tuple[Any, ...]], inputs: dict[str, Tensor]) -> None:
+    def _update_statistics(self, calls: dict[nn.Module, tuple[Any, ...]], inputs: dict[str, list[Tensor]]) -> None:
         if self.roles.is_updated_by_calls and not self.backward.learns_in_training_mode:
             for policy, arguments in calls.items():
                 assert isinstance(policy, Policy)
                 _repeat_call(policy, *arguments[:3])
         observed = [obs.flatten(0, 1).float() for obs, *_ in calls.values()]
         for path, method in self.roles.updates.items():
-            for given in [inputs[path]] if path in inputs else observed[:1]:
+            for given in _join_batches(inputs[path]) if path in inputs else observed[:1]:
                 getattr(self.network.get_submodule(path), method)(given)
 
     @contextmanager
@@ -75,11 +75,20 @@ class BufferUpdates:
             gradient[span] = values
 
 
+def _join_batches(inputs: list[Tensor]) -> list[Tensor]:
+    """Join the inputs of successive calls into one batch, unless they are no batches of the same kind."""
+    if all(each.dim() > 1 and each.shape[1:] == inputs[0].shape[1:] for each in inputs):
+        return [torch.cat(inputs)]
+    return inputs
+
+
 def _repeat_call(policy: Policy, obs: Tensor, state: Tensor, starts: Tensor) -> None:
-    """BatchNorm needs two rows, so the timesteps of a single environment become rows."""
-    if obs.shape[1] == 1:
-        obs = obs.transpose(0, 1)
-        state = state.expand(obs.shape[1], -1)
-        starts = starts.transpose(0, 1)
-    if obs.shape[1] > 1:
-        policy(obs, state, starts, carry=False)
+    """Make all timesteps the rows of one call. Those of a single timestep may be few, or all alike."""
+    states = [state] * len(obs)
+    if policy.state_size:
+        policy.set_training_mode(False)
+        for t in range(len(obs) - 1):
+            states[t + 1] = policy(obs[t : t + 1], states[t], starts[t : t + 1])[1]
+        policy.set_training_mode(True)
+    if starts.numel() > 1:  # BatchNorm needs two rows
+        policy(obs.flatten(0, 1)[None], torch.cat(states), starts.reshape(1, -1), carry=False)
