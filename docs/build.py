@@ -326,7 +326,7 @@ def list_supported_features(name: str) -> dict[str, bool]:
         "recurrent": has_gradients and not has_critics,
         "multi-agent": has_gradients,
         "HER": algorithm.REPLAY or hasattr(algorithm.Hyperparameters, "hindsight"),
-        "hierarchical": has_gradients and not algorithm.by_value,
+        "hierarchical": algorithm.TURNS,
         "replay buffer": algorithm.REPLAY,
         "any update rule": has_gradients and not algorithm.SPLIT,
         "GPU": has_gradients,

@@ -30,6 +30,7 @@ DEFAULTS_OF = "dqn"
 SPLIT = True  # separate actors and a learner
 FRUGAL = True  # it suits a small budget of expensive steps
 REPLAY = True  # the learner samples from a replay buffer
+TURNS = True  # the replay buffer handles agents that wait for their turn
 ENSEMBLE = True  # supports an ensemble of Q-heads
 BRANCHES = True  # takes an action with several discrete components
 BONUS = True  # adds the exploration bonus to the Q-values itself

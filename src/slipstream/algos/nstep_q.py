@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from slipstream.nets.tensors import RolloutTensors, Terms
 
 DEFAULTS_OF = "nstep_q"
+TURNS = True  # `n_step_returns` handles agents that wait for their turn
 FINALS = np.array([0.1, 0.01, 0.5], np.float32)  # final epsilons, sec. 5.1
 OFTEN = np.array([0.4, 0.7, 1.0])  # cumulative probabilities of the three epsilons
 SEARCH = {  # search space: (low, high), or a list of choices
