@@ -122,7 +122,7 @@ def _find_uncovered_arithmetic(run: Run) -> str:
 
 
 def _find_uncovered_env_feature(run: Run, objects: UserObjects, env: Description) -> str:
-    if run.network:
+    if run.network and not env.has_levels:
         return str(get_findings(run, objects, env)["uncovered"])
     torso = get_torso_name(run, env)
     if len(env.groups) > 1:

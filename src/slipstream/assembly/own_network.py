@@ -41,6 +41,8 @@ def get_source(run: Run, objects: UserObjects) -> NetworkSource:
 
 def describe_task(run: Run, env: Description) -> Task:
     """Describe the spaces; raise ConfigError if no whole network of the user's can have them."""
+    if env.has_levels:  # it is the low level, which has the environment's own spaces
+        env = replace(env, team=None, shape=env.groups[-1].shape, head=env.groups[-1].head)
     if len(env.groups) > 1:
         raise ConfigError("network: the agents have networks of their own; use policies='shared', or torso=")
     (group,) = env.groups
