@@ -64,7 +64,7 @@ def check_own_network(run: Run) -> None:
     conflicts = {f"net.{name}": getattr(run.net, name) != getattr(Net, name) for name in ARCHITECTURE}
     conflicts |= {f"algo.{name}": bool(vars(run.algo)[name]) for name in _list_added_layers(run)}
     conflicts |= {name: bool(getattr(run, name)) for name in ("base", "compile", "cloning_steps", "teacher")}
-    conflicts |= {"explore": run.explore in ADDED_NETWORKS, "hierarchy.every": bool(run.hierarchy.every)}
+    conflicts |= {"explore": run.explore in ADDED_NETWORKS}
     for name, is_set in conflicts.items():
         if is_set:
             raise ConfigError(
