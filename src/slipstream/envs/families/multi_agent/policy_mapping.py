@@ -75,13 +75,14 @@ def join_action_spaces(parts: Sequence[Part]) -> Head:
     """The joint action space of networks whose spaces differ: as wide as the widest.
 
     Raises:
-        ConfigError: discrete and continuous actions are mixed, or multi-discrete spaces differ.
+        ConfigError: discrete and continuous actions are mixed, or multi-discrete spaces differ before their last
+            component.
     """
     heads = [p.head for p in parts]
     if len(set(heads)) == 1:
         return heads[0]
     kinds = {h.kind for h in heads}
-    if len(kinds) > 1 or "multi" in kinds:
+    if len(kinds) > 1 or ("multi" in kinds and len({h.sizes[:-1] for h in heads}) > 1):
         said = "; ".join(f"{p.name}: {p.head.kind} {p.head.sizes}" for p in parts)
         raise ConfigError(f"policies: actions of these networks cannot be combined in one run: {said}")
     return max(heads, key=lambda h: h.outputs)

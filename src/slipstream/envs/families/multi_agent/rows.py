@@ -212,7 +212,7 @@ class Agents:
     def _build_action_availability(self, heads: list[Any]) -> Array:
         """Mark the actions of a row that exist for each agent, `[agents, actions]`."""
         fixed = np.ones((self.agents, self.head.outputs), bool)
-        if self.head.kind == "categorical":
+        if self.head.kind in ("categorical", "multi"):
             for i, head in enumerate(heads):
                 fixed[i, head.outputs :] = False
         return fixed
