@@ -315,10 +315,9 @@ def test_a_run_learns_on_both_levels(tmp_path: Path) -> None:
     ("options", "words"),
     [
         ({"env": "CartPole-v1", "algorithm": "ppo"}, "subgoals are for goal-conditioned environments"),
-        ({"env": "slipstream/BitFlipping-v0", "algorithm": "a3c"}, "both levels need continuous actions"),
         (
-            {"env": "CartPole-v1", "algorithm": "dqn"},
-            "is for a3c, appo, impala, ppo, sac, td3, tqc, xqc, not for 'dqn'",
+            {"env": "CartPole-v1", "algorithm": "cmaes"},
+            "is for a3c, appo, dqn, impala, nstep_q, ppo, sac, td3, tqc, xqc, not for 'cmaes'",
         ),
         ({"env": "CartPole-v1", "algorithm": "ppo", "agent_id": True}, "agent_id: True is incompatible with hierarchy"),
     ],

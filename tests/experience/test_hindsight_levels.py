@@ -8,6 +8,7 @@ import gymnasium as gym
 import numpy as np
 import pytest
 from test_hierarchy import Plane
+from test_hierarchy_networks import CELLS, Grid
 
 from slipstream.envs.core.goals import find_compute_terminated, make_goals
 from slipstream.envs.families.gym import find
@@ -16,6 +17,7 @@ from slipstream.experience.replay_buffer.flags import STARTS, TERMINATED, TRUNCA
 from slipstream.rollout import Batch
 from slipstream.training.features.hierarchy.levels import FAILURE_COST, Levels, make
 from slipstream.training.features.hierarchy.relabelling import LevelsHindsight
+from slipstream.training.features.hierarchy.subgoals import DIRECT
 
 EVERY, REACH, GAMMA, SCALE = 4, 0.8, 0.9, 2.0
 UPPER, LOWER = 0, 1
@@ -34,7 +36,12 @@ class Near(Plane):
 def written() -> tuple[Levels, Any]:
     """Two copies that have acted at random, and a memory of that."""
     env = make(Near, 2, np.random.SeedSequence(0), {"steps": 30}, 0, EVERY, REACH)
-    rng, rows, columns = np.random.default_rng(1), 300, 4
+    return env, record_steps(env, np.random.default_rng(1).uniform(-1, 1, (1200, 2)).astype(np.float32))
+
+
+def record_steps(env: Levels, actions: Any) -> Any:
+    """Return the memory of two copies that have taken these actions, one for each cell."""
+    rows, columns = len(actions) // 4, 4
     obs, _ = env.reset()
     starts = np.ones(columns, bool)
     memory: Any = object.__new__(ReplayBuffer)
@@ -42,7 +49,7 @@ def written() -> tuple[Levels, Any]:
     flat = {
         "obs": np.zeros((rows * columns, *env.shape), np.float32),
         "mask": np.ones((rows * columns, 1), bool),
-        "action": rng.uniform(-1, 1, (rows * columns, 2)).astype(np.float32),
+        "action": actions,
         "reward": np.zeros(rows * columns, np.float32),
         "flags": np.zeros(rows * columns, np.uint8),
     }
@@ -62,7 +69,7 @@ def written() -> tuple[Levels, Any]:
         )
         obs, starts = step.obs, step.starts
     flat["obs"][(rows - 1) * columns :] = obs
-    return env, memory
+    return memory
 
 
 def drawn(memory: Any, level: int) -> tuple[np.ndarray[Any, Any], np.ndarray[Any, Any], Batch]:
@@ -159,12 +166,13 @@ def test_turns_take_the_place_of_steps(written: tuple[Levels, Any]) -> None:
 def test_the_low_level_is_relabelled_with_the_achieved_subgoal(written: tuple[Levels, Any]) -> None:
     _, memory = written
     made, (cells, heads, batch) = hindsight(written), drawn(memory, LOWER)
-    before, ways = batch.action.copy(), batch.obs[:, made.way].copy()
+    inputs = made.level.inputs
+    before, ways = batch.action.copy(), batch.obs[:, inputs.subgoal].copy()
     made.relabel(batch, cells, heads, np.random.default_rng(0))
-    aims = [seen[:, made.place] + REACH * seen[:, made.way] for seen in (batch.obs, batch.following)]
+    aims = [seen[:, inputs.place] + REACH * seen[:, inputs.subgoal] for seen in (batch.obs, batch.following)]
     np.testing.assert_allclose(*aims, rtol=1e-5, atol=1e-5)
-    places = memory.flat["obs"][:, made.place]
-    away = [np.linalg.norm(aims[0] - seen[:, made.place], axis=1) for seen in (batch.obs, batch.following)]
+    places = memory.flat["obs"][:, inputs.place]
+    away = [np.linalg.norm(aims[0] - seen[:, inputs.place], axis=1) for seen in (batch.obs, batch.following)]
     end = memory.flat["obs"][cells + memory.columns - LOWER]  # as the upper level sees it
     found = np.linalg.norm(made.goals.get_achieved(end) - made.goals.get_desired(end), axis=1)
     fell = (batch.discount == 0) & (found >= 0.5)
@@ -172,11 +180,44 @@ def test_the_low_level_is_relabelled_with_the_achieved_subgoal(written: tuple[Le
     np.testing.assert_allclose(batch.reward, SCALE * ((away[0] - away[1]) / REACH - FAILURE_COST * fell), atol=1e-5)
     np.testing.assert_array_equal(batch.action, before)  # what it did is what it did
     came = 0
-    for aim, way, cell in zip(aims[0], batch.obs[:, made.way], cells.tolist(), strict=True):
+    for aim, way, cell in zip(aims[0], batch.obs[:, inputs.subgoal], cells.tolist(), strict=True):
         near = [cell + k * memory.columns for k in range(1, EVERY + 1)]
         came += (there := np.abs(places[near] - aim).max(1).min() < 1e-5)
         assert there or np.abs(ways - way).max(1).min() < 1e-5  # or it has the way that another step had
     assert 0.4 < came / len(cells) < 0.6
+
+
+@pytest.mark.parametrize("cells", CELLS)
+def test_relabelling_keeps_the_meaning_of_discrete_choices(cells: str) -> None:
+    """The low level is a network of the user's, so the subgoals of both levels are in `desired_goal`."""
+    env = make(Grid, 2, np.random.SeedSequence(0), {"cells": cells}, 0, EVERY, 2.0, has_own_network=True)
+    memory = record_steps(env, np.random.default_rng(1).integers(4, size=1200))
+    level = env.level
+    goals = make_goals(level.all, level.env)
+    made = LevelsHindsight(memory, goals, "future", 1.0, SCALE, GAMMA, level)
+    made.index_rows(0, 0, memory.rows - 1)
+
+    def read_goals(seen: Any) -> tuple[Any, Any]:
+        return level.points.decode(goals.get_achieved(seen)), level.points.decode(goals.get_desired(seen))
+
+    def list_subgoals(batch: Batch) -> list[Any]:
+        assert level.choices is not None
+        return list(map(level.choices.locate_subgoal, batch.action, *read_goals(batch.obs)))
+
+    at, heads, batch = drawn(memory, UPPER)
+    before = list_subgoals(batch)
+    made.relabel(batch, at, heads, np.random.default_rng(0))
+    np.testing.assert_array_equal(list_subgoals(batch), before)
+    assert (read_goals(batch.obs)[1][batch.action == DIRECT] != [5, 1]).any()
+
+    at, heads, batch = drawn(memory, LOWER)
+    before = read_goals(batch.obs.copy())[1]
+    made.relabel(batch, at, heads, np.random.default_rng(0))
+    (place, subgoal), (after, same) = read_goals(batch.obs), read_goals(batch.next_obs)
+    np.testing.assert_array_equal(subgoal, same)
+    assert (subgoal != before).any()
+    nearer = np.linalg.norm(subgoal - place, axis=1) - np.linalg.norm(subgoal - after, axis=1)
+    np.testing.assert_allclose(batch.reward, SCALE * nearer / 2, atol=1e-5)
 
 
 @pytest.mark.parametrize("continuing", [False, True])

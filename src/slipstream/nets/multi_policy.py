@@ -106,9 +106,9 @@ class MultiPolicy(nn.Module):
         spans, begin = [], 0
         for one in self.each:
             size = locate_parameters(one)[1]
-            if isinstance(one, ActorCritic):
-                own = begin + one.own_weights
-                spans += [(begin, own), (own, begin + size)]
+            of_actor = ((0, one.own_weights),) if isinstance(one, ActorCritic) else one.resting
+            for _, end in of_actor:
+                spans += [(begin, begin + end), (begin + end, begin + size)]
             begin += size
         return tuple(spans)
 

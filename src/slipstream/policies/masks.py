@@ -8,6 +8,7 @@ from gymnasium import spaces
 
 from slipstream.envs.core import infos
 from slipstream.envs.core.spaces import Space
+from slipstream.envs.description import Description
 from slipstream.envs.families.multi_agent.rows import Agents
 from slipstream.errors import ArgumentError
 from slipstream.nets.distributions import Head
@@ -55,6 +56,19 @@ def check_team_masks(team: Agents, obs: object, masks: object, is_needed: bool) 
         if mask is not None:
             mask = infos.to_full_mask(mask, decoder.head, decoder.space)
         check_mask(mask, decoder.head, is_needed, f"the action_mask of {agent!r}")
+
+
+def read_low_level_mask(env: Description, obs: object, mask: object, is_needed: bool) -> dict[object, Array | None]:
+    """Check the mask of a hierarchical agent, which may be in its observation, and return it by its level's name."""
+    assert env.team is not None
+    head = env.groups[-1].head
+    if not head.choices:
+        return {}
+    if mask is None and isinstance(obs, dict):
+        mask = obs.get(infos.MASK)
+    allowed = None if mask is None else infos.to_full_mask(mask, head, env.action_space)
+    check_mask(allowed, head, is_needed)
+    return {env.team.ids[-1]: allowed}
 
 
 def require_mask_entry(name: str, obs: object, space: Space) -> None:

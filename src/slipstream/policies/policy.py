@@ -52,7 +52,7 @@ from slipstream.policies.action_distribution import (
 from slipstream.policies.corrected import CorrectedEpisode, find_base, list_needed_context, may_have_state
 from slipstream.policies.finite import require_finite
 from slipstream.policies.input_names import require_same_names
-from slipstream.policies.masks import check_mask, check_team_masks, require_mask_entry
+from slipstream.policies.masks import check_mask, check_team_masks, read_low_level_mask, require_mask_entry
 from slipstream.policies.resizing import ResizedPolicies
 from slipstream.policies.zero_correction import ADVICE, BEST_NETWORK, NO_CORRECTION, make_zero_correction
 from slipstream.rollout import Array, Environment
@@ -218,7 +218,8 @@ class Policy:
     def network(self) -> Any:
         """The inner torch module, which shares its weights with `act`. It takes encoded, normalized observations.
 
-        For a run with `network`, it is of your own class. `as_module` gives one that takes the environment's.
+        For a run with `network`, it is of your own class, and of a hierarchy it is the low level.
+        `as_module` gives one that takes the environment's.
         """
         if not self.run.network:
             return self.inner_module
@@ -229,12 +230,16 @@ class Policy:
             )
         from slipstream.nets.buffers import restore_types
 
-        restore_types(self.inner_module.network)
-        return self.inner_module.network
+        own = self.inner_module.each[-1] if self.description.has_levels else self.inner_module
+        restore_types(own.network)
+        return own.network
 
     @property
     def observation_statistics(self) -> tuple[Array, Array, float] | None:
         """The mean, scale and limit of a single agent's network, which gets clip((x - mean) * scale, -limit, limit)."""
+        if self.description.has_levels and self.run.network and self.normalizer.obs:
+            lower, width = self.normalizer.each[-1], self.description.groups[-1].shape[0]
+            return lower.mean[:width].copy(), lower.scale[:width].copy(), CLIP
         if self.description.team is not None or not self.normalizer.obs:
             return None
         return self.normalizer.mean.copy(), self.normalizer.scale.copy(), CLIP
@@ -440,7 +445,9 @@ class Policy:
         """Return the policy for the observation's tables, and the results of its `_encode_inputs`."""
         with _explain_inputs(call, obs, self.description.observation_space):
             is_team = isinstance(self.env, Agents)
-            if is_team and not self.description.has_levels:
+            if self.description.has_levels:
+                action_mask = read_low_level_mask(self.description, obs, action_mask, self.needs_mask)
+            elif is_team:
                 check_team_masks(self.env, obs, action_mask, self.needs_mask)
             if self.description.two_players:
                 require_mask_entry("the observation", obs, self.env.encoder.space)

@@ -14,14 +14,21 @@ import numpy as np
 from gymnasium import spaces
 
 from slipstream.config.values import Json
+from slipstream.envs.core import infos
 from slipstream.envs.core.costs import move_cost_to_info
 from slipstream.envs.core.goals import REACHED, WANTED
-from slipstream.envs.core.infos import SUCCESS, as_reward
-from slipstream.envs.core.spaces import Space, make_observation_encoder
+from slipstream.envs.core.spaces import Space, make_action_decoder, make_observation_encoder
 from slipstream.envs.families.gym import EnvFactory
 from slipstream.envs.families.multi_agent.rows import Agents, Episode, InputOptions
-from slipstream.errors import ConfigError
-from slipstream.rollout import Array
+from slipstream.errors import ConfigError, format_one_line
+from slipstream.rollout import Array, Step
+from slipstream.training.features.hierarchy.subgoals import (
+    Choices,
+    GoalInputs,
+    OffsetInputs,
+    Points,
+    require_equal_goals,
+)
 
 UPPER, LOWER = "upper", "lower"
 FAILURE_COST = 0.25  # the low-level penalty for a termination without success, in units of `reach`
@@ -33,11 +40,11 @@ class TwoLevels:
 
     possible_agents = [UPPER, LOWER]  # noqa: RUF012  (as in PettingZoo)
 
-    def __init__(self, env: gym.Env[Any, Any], every: int, reach: float) -> None:
+    def __init__(self, env: gym.Env[Any, Any], every: int, reach: float, has_own_network: bool = False) -> None:
         """`every`: steps of a subgoal; `reach`: how far it may be from where the agent is, in each direction.
 
         Raises:
-            ConfigError: the environment does not say where the agent is, or its actions are choices.
+            ConfigError: the environment does not say where the agent is, or no subgoals suit its spaces.
         """
         space = env.observation_space
         if not isinstance(space, spaces.Dict) or not {REACHED, WANTED} <= set(space.spaces):
@@ -45,17 +52,27 @@ class TwoLevels:
                 "hierarchy.every: subgoals are for goal-conditioned environments, whose observations are a Dict with "
                 f"achieved_goal and desired_goal, not for {space}"
             )
-        if not isinstance(env.action_space, spaces.Box):
+        self.head = make_action_decoder(env.action_space).head
+        if self.head.kind == "mixed":
             raise ConfigError(
-                f"hierarchy.every: both levels need continuous actions, but the actions are {env.action_space}"
+                "hierarchy.every: both levels have discrete actions or both have continuous ones, and "
+                f"{format_one_line(env.action_space)} has both kinds; give it one kind in a wrapper, or set "
+                "hierarchy.every 0"
             )
         self.env, self.every, self.reach = env, every, np.float32(reach)
         self.metadata, self.agents = env.metadata, list(self.possible_agents)
         self.all = make_observation_encoder(space)  # what the high level sees
-        own = {name: part for name, part in space.spaces.items() if name != WANTED}
-        self.own = make_observation_encoder(spaces.Dict(own))  # the low-level policy does not observe the task's goal
-        self.width = int(np.prod(space[REACHED].shape or (1,)))
-        self.place = self.goal = np.zeros(self.width, np.float32)
+        self.points = Points(space)
+        self.width = self.points.width
+        self.choices = Choices(self.points, self.reach) if self.head.choices else None
+        self.inputs = (GoalInputs if has_own_network else OffsetInputs)(space, self.points, self.reach)
+        self.has_goal_values = has_own_network or self.choices is not None  # its subgoals are in the space of goals
+        if self.has_goal_values:
+            require_equal_goals(space)
+        if self.has_goal_values and self.points.are_whole and reach < 1:
+            raise ConfigError(f"hierarchy.reach: {reach} is less than the step between two goals; give 1 or more")
+        self.mask_method = infos.find_mask_method(env)
+        self.place = self.goal = self.wanted = np.zeros(self.width, np.float32)
         self.age = 0
 
     @property
@@ -64,35 +81,59 @@ class TwoLevels:
         return self.env
 
     def observation_space(self, agent: str) -> Space:
-        """A level's observation: everything, or its own state and the offset to the subgoal."""
-        size = self.all.shape[0] if agent == UPPER else self.own.shape[0] + self.width
+        """A level's observation: everything, or the subgoal in the place of the task's goal."""
+        size = self.all.shape[0] if agent == UPPER else self.inputs.size
         return spaces.Box(-np.inf, np.inf, (size,), np.float32)
 
     def action_space(self, agent: str) -> Space:
-        """Return a level's action space: an offset to a subgoal, or the environment's own actions."""
-        return spaces.Box(-1, 1, (self.width,), np.float32) if agent == UPPER else self.env.action_space
+        """Return the environment's own actions, or the high level's, which must be of the same kind to share a row."""
+        if agent == LOWER:
+            return self.env.action_space
+        if self.choices is None:
+            return spaces.Box(-1, 1, (self.width,), np.float32)
+        if self.head.kind == "categorical":
+            return spaces.Discrete(self.choices.count)
+        return spaces.MultiDiscrete([*self.head.sizes[:-1], self.choices.count])  # only the last component counts
 
     def see(self, obs: dict[str, Any]) -> dict[str, Array]:
         """Return each level's observation."""
-        self.place = np.asarray(obs[REACHED], np.float32).reshape(-1)
-        way = (self.goal - self.place) / self.reach
-        own = self.own.encode({name: value for name, value in obs.items() if name != WANTED})
-        return {UPPER: self.all.encode(obs), LOWER: np.concatenate([own, way])}
+        self.place = np.array(obs[REACHED], np.float32).reshape(-1)  # a copy: the environment may move its array
+        if self.choices is not None:
+            self.wanted = np.array(obs[WANTED], np.float32).reshape(-1)
+        return {UPPER: self.all.encode(obs), LOWER: self.inputs.encode(obs, self.place, self.goal)}
+
+    def _add_mask(self, obs: Json, info: Json) -> Json:
+        """Return `info` with the environment's action mask, wherever the environment gives that."""
+        if self.choices is None:
+            return info
+        mask = info.get(infos.MASK, obs.get(infos.MASK))
+        if self.mask_method is not None and (mask is None or infos.is_masked_by_wrapper(self.env)):
+            mask = self.mask_method()
+        if mask is None:
+            return info
+        return info | {infos.MASK: infos.to_full_mask(mask, self.head, self.env.action_space)}
 
     def reset(self, seed: int | None = None, options: Json | None = None) -> tuple[Any, Any]:
         """Begin an episode, at first with the subgoal to stay."""
         obs, info = self.env.reset(seed=seed, options=options)
         self.agents = list(self.possible_agents)
-        return self.begin(obs), {UPPER: {}, LOWER: info}
+        return self.begin(obs), {UPPER: {}, LOWER: self._add_mask(obs, info)}
 
     def begin(self, obs: dict[str, Any]) -> dict[str, Array]:
         """Return each level's observation at the start of an episode."""
-        self.age, self.goal = 0, np.asarray(obs[REACHED], np.float32).reshape(-1)
+        self.age, self.goal = 0, np.array(obs[REACHED], np.float32).reshape(-1)
         return self.see(obs)
 
-    def set_subgoal(self, action: object) -> None:
+    def set_subgoal(self, action: Any) -> None:
         """Set a subgoal, from where the agent was when that was chosen."""
-        self.goal = self.place + self.reach * np.asarray(action, np.float32)
+        if self.choices is None:
+            self.goal = self.confine(self.place + self.reach * np.asarray(action, np.float32))
+        else:
+            self.goal = self.choices.locate_subgoal(int(np.ravel(action)[-1]), self.place, self.wanted)
+
+    def confine(self, subgoals: Array) -> Array:
+        """Return the nearest subgoals that the low level can be given."""
+        return self.points.confine(subgoals) if self.has_goal_values else subgoals
 
     def step(self, actions: Json) -> tuple[Any, Any, Any, Any, Any]:
         """Step the environment. A new subgoal applies from the next step, as the low level has observed the old one."""
@@ -101,7 +142,7 @@ class TwoLevels:
         self.age += 1
         place = np.asarray(obs[REACHED], np.float32).reshape(-1)
         nearer = float(before - np.linalg.norm(self.goal - place)) / float(self.reach)
-        succeeded = [info[name] for name in SUCCESS if name in info]
+        succeeded = [info[name] for name in infos.SUCCESS if name in info]
         if terminated and succeeded and not any(succeeded):
             nearer -= FAILURE_COST
         if UPPER in actions:
@@ -110,9 +151,11 @@ class TwoLevels:
         cut = {UPPER: bool(truncated), LOWER: bool(truncated)}
         if terminated or truncated:
             self.agents = []
+        else:
+            info = self._add_mask(obs, info)
         left = {"waits": self.age % self.every != 0}
         said = {**info, "subgoal_distance": float(np.linalg.norm(self.goal - place))}
-        return seen, {UPPER: as_reward(reward), LOWER: nearer}, over, cut, {UPPER: left, LOWER: said}
+        return seen, {UPPER: infos.as_reward(reward), LOWER: nearer}, over, cut, {UPPER: left, LOWER: said}
 
     def render(self) -> Any:
         """As the environment does, with the subgoal as a ball where MuJoCo draws places in a plane or a room."""
@@ -154,6 +197,16 @@ class Levels(Agents):
         level = self.level
         return (level.every, float(level.reach)), level.env.observation_space, level.env.action_space
 
+    def step(self, action: Array) -> Step:
+        """See `Agents.step`. A new subgoal may end the low level's return as a lost life does: its hidden state stays.
+
+        Its values are then of the size of one subgoal's rewards, and it has no reason to step around the task's goal.
+        """
+        step = super().step(action)
+        if self.level.has_goal_values:
+            step.terminated[1::2] |= step.valid[::2]
+        return step
+
     def get_open_returns(self, c: int) -> tuple[Episode, ...]:
         """Return the returns of the open episode."""
         (_, steps, who, success), *each = super().get_open_returns(c)
@@ -188,6 +241,7 @@ def make(
     failures: int,
     every: int,
     reach: float,
+    has_own_network: bool = False,
 ) -> Levels:
     """Copies of an environment, given by name or by a callable that makes one, whose agent has two levels.
 
@@ -195,4 +249,8 @@ def make(
         ConfigError: there is no such environment, or it is not one for subgoals.
     """
     one = env if callable(env) else EnvFactory(env)
-    return Levels(lambda: TwoLevels(one(**kwargs), every, reach), copies, seeds, failures, InputOptions("per-agent"))
+
+    def build() -> TwoLevels:
+        return TwoLevels(one(**kwargs), every, reach, has_own_network)
+
+    return Levels(build, copies, seeds, failures, InputOptions("per-agent"))

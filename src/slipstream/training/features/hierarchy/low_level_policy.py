@@ -10,6 +10,7 @@ from pathlib import Path
 import numpy as np
 from numpy.typing import NDArray
 
+from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError
 from slipstream.nets.pieces import Piece
@@ -21,10 +22,11 @@ from slipstream.training.features.hierarchy.levels import LOWER
 FILE = "lower.safetensors"  # in a run's directory
 FIELD = "hierarchy.lower"
 MOMENTS = "moments"
+SIGNATURE = "signature"  # of a network of the user's; see `check_same_network`
 
 
 def read(run: Run, directory: Path | None) -> Arrays:
-    """Read the low level's parameters by name, and the statistics of its observations under `moments`.
+    """Read the low level's parameters by name, the statistics of its observations, and any signature.
 
     Raises:
         ConfigError: `run.hierarchy.lower` has no such level, or its options are incompatible with this run's.
@@ -52,10 +54,17 @@ def read(run: Run, directory: Path | None) -> Arrays:
     if config["normalize_observations"] != run.normalize_observations:
         have = "normalized" if config["normalize_observations"] else "plain"
         raise ConfigError(f"normalize_observations: {source} ({FIELD}) was trained with {have} observations")
+    if find_algorithm(config["algorithm"]).by_value != run.traits.by_value:
+        raise ConfigError(
+            f"{FIELD}: {source} was trained by {config['algorithm']}, and only one of that and {run.algorithm} learns "
+            f"Q-values; use the algorithm {config['algorithm']}"
+        )
     weights, by_name = loaded.arrays["weights"], {}
     for one in (Piece(name, tuple(shape), offset) for name, shape, offset in parts["pieces"]):
         if _is_lower(one):
             by_name[one.name] = one.view_in(weights)
+    if parts.get("network"):
+        by_name[SIGNATURE] = np.array(parts["network"]["signature"])
     size = parts["moment_sizes"][0] if run.normalize_observations else 0  # the high level's are before them
     return by_name | {MOMENTS: loaded.arrays["moments"][size : 2 * size]}
 
@@ -68,12 +77,13 @@ def copy_into_weights(level: Arrays, pieces: list[Piece], weights: NDArray[np.fl
     """
     places = [piece for piece in pieces if _is_lower(piece)]
     here = {piece.name: piece.shape for piece in places}
-    there = {name: array.shape for name, array in level.items() if name != MOMENTS}
+    there = {name: array.shape for name, array in level.items() if name not in (MOMENTS, SIGNATURE)}
     for name in here | there:
         if here.get(name) != there.get(name):
             raise ConfigError(
                 f"{FIELD}: the lower level of {source} has another form: {name} is {_format_shape(there, name)}, here "
-                f"{_format_shape(here, name)}; what it observes, its actions and the options of net must be the same"
+                f"{_format_shape(here, name)}; what it observes, its actions, network and the options of net "
+                "must be the same"
             )
     for piece in places:
         piece.view_in(weights)[...] = level[piece.name]

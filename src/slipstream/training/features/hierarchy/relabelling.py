@@ -10,10 +10,11 @@ from __future__ import annotations
 
 import numpy as np
 
-from slipstream.envs.core.goals import REACHED, Goals, locate_entries
+from slipstream.envs.core.goals import REACHED, Goals
 from slipstream.experience.replay_buffer.buffer import ReplayBuffer
 from slipstream.rollout import Array, Batch
 from slipstream.training.features.hierarchy.levels import TwoLevels
+from slipstream.training.features.hierarchy.subgoals import DIRECT, Choices
 from slipstream.training.features.hindsight.relabelling import Hindsight
 
 UPPER, LOWER = 0, 1  # columns of each environment, and numbers of the networks
@@ -32,8 +33,7 @@ class LevelsHindsight(Hindsight):
         super().__init__(memory, goals, kind, share, scale, gamma)
         self.every, self.reach = level.every, level.reach
         self.places = memory.flat["obs"][:, goals.parts[REACHED]]  # of the high level's rows: a view, no copy
-        self.place = locate_entries(level.own)[REACHED]  # in what the low level observes
-        self.way = slice(level.own.shape[0], level.own.shape[0] + level.width)
+        self.level = level
 
     def find_unmoved(self, cells: Array, heads: Array) -> Array:
         """Mark the transitions of episodes whose achieved goal has not changed so far."""
@@ -69,7 +69,7 @@ class LevelsHindsight(Hindsight):
                 relabel(batch, mine, (actor, row, column - LOWER), first, last, heads, rng)
 
     def _get_achieved(self, actor: Array, row: Array, column: Array) -> Array:
-        """Return the achieved goals `[N, width]` from the high level's rows."""
+        """Return the encoded achieved goals `[N, features]` from the high level's rows."""
         return np.asarray(self.places[self.memory.get_cell_index(actor, row, column)])
 
     def _relabel_high_level(
@@ -84,6 +84,8 @@ class LevelsHindsight(Hindsight):
     ) -> None:
         actor, row, column = at
         goals = self._get_achieved(actor, self._sample_goal_steps(actor, row, first, last, heads, rng) + 1, column)
+        if self.level.choices is not None:
+            self._keep_direct_subgoals(self.level.choices, batch, mine, goals)
         otherwise = self._find_other_terminations(batch, mine, self.goals.get_achieved(batch.next_obs)[mine])
         for seen in batch.seen:
             self.goals.set_desired(seen, mine, goals)
@@ -99,9 +101,21 @@ class LevelsHindsight(Hindsight):
             earned[1:][np.logical_or.accumulate(ended, 0)[:-1]] = 0  # the episode would have been over
             batch.discount[mine] = np.where(ended.any(0) | otherwise, 0, self.gamma)
         batch.reward[mine] = self.scale * earned.sum(0)
-        way = (self._get_achieved(actor, then, column) - self._get_achieved(actor, row, column)) / self.reach
+        if self.level.choices is not None:  # the place that was reached need not be among them
+            return
+        after, before = (self.level.points.decode(self._get_achieved(actor, step, column)) for step in (then, row))
+        way = (after - before) / self.reach
         other = rng.random(n) >= KEPT_SUBGOAL_FRACTION
         batch.action[mine[other], : way.shape[1]] = np.clip(way, -1, 1)[other]
+
+    def _keep_direct_subgoals(self, choices: Choices, batch: Batch, mine: Array, goals: Array) -> None:
+        """The subgoal of `DIRECT` follows the task's goal, so it must be the new goal for the choice to stay true."""
+        points = self.level.points
+        is_direct = batch.action[mine].reshape(len(mine), -1)[:, -1] == DIRECT
+        if is_direct.any():
+            seen = batch.obs[mine[is_direct]]
+            place, wanted = points.decode(self.goals.get_achieved(seen)), points.decode(self.goals.get_desired(seen))
+            goals[is_direct] = points.encode(choices.locate_subgoal(DIRECT, place, wanted))
 
     def _relabel_low_level(
         self,
@@ -115,15 +129,17 @@ class LevelsHindsight(Hindsight):
     ) -> None:
         actor, row, column = at
         drawn = row + (rng.random(len(row)) * np.minimum(last - row + 1, self.every)).astype(np.int64)
-        goal = self._get_achieved(actor, drawn + 1, column)
+        inputs = self.level.inputs
+        goal = self.level.points.decode(self._get_achieved(actor, drawn + 1, column))
+        place = inputs.read_places(batch.obs[mine])
         swapped = rng.random(len(row)) < SWAPPED_OFFSET_FRACTION
-        others = batch.obs[mine, self.place] + self.reach * batch.obs[rng.permutation(mine), self.way]
-        goal[swapped] = others[swapped]
-        moved = (batch.next_obs[mine, self.place] - batch.obs[mine, self.place]) / self.reach
-        earned = -_measure_progress(batch.obs[mine, self.way], moved)
+        others = place + self.reach * inputs.read_offsets(batch.obs[rng.permutation(mine)])
+        goal[swapped] = self.level.confine(others[swapped])
+        moved = (inputs.read_places(batch.next_obs[mine]) - place) / self.reach
+        earned = -_measure_progress(inputs.read_offsets(batch.obs[mine]), moved)
         for seen in batch.seen:
-            seen[mine, self.way] = (goal - seen[mine, self.place]) / self.reach
-        earned += _measure_progress(batch.obs[mine, self.way], moved)
+            inputs.write_subgoals(seen, mine, goal)
+        earned += _measure_progress(inputs.read_offsets(batch.obs[mine]), moved)
         batch.reward[mine] += self.scale * earned  # other rewards, such as for a fall, remain
 
 
