@@ -113,7 +113,8 @@ class ConstantPlayer(Player):
 def list_constant_actions(env: Description) -> dict[str, Array]:
     """Return a few raw actions by their names: zero, the middle and the ends of the action space."""
     head, space = env.head, env.action_space
-    sizes = head.sizes if head.choices else ()
+    acting = env.groups[-1].head if env.has_levels else head  # a high level may have more choices
+    sizes = acting.sizes if head.choices else ()
     continuous = head.numbers if head.choices else len(head.sizes)
     actions = (
         [env.decoder.encode(np.zeros((1, continuous)))[0]] if env.team is None and isinstance(space, spaces.Box) else []
