@@ -316,7 +316,7 @@ def test_a_run_learns_on_both_levels(tmp_path: Path) -> None:
     [
         ({"env": "CartPole-v1", "algorithm": "ppo"}, "subgoals are for goal-conditioned environments"),
         (
-            {"env": "CartPole-v1", "algorithm": "cmaes"},
+            {"env": Plane, "algorithm": "cmaes"},
             "is for a3c, appo, dqn, impala, nstep_q, ppo, sac, td3, tqc, xqc, not for 'cmaes'",
         ),
         ({"env": "CartPole-v1", "algorithm": "ppo", "agent_id": True}, "agent_id: True is incompatible with hierarchy"),

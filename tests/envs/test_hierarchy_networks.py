@@ -17,6 +17,8 @@ from torch import nn
 import slipstream as ss
 from slipstream.assembly.exploration import compute_epsilons
 from slipstream.config.files import run_from_dict
+from slipstream.envs.description import describe
+from slipstream.evaluation.players import list_constant_actions
 from slipstream.training.features.hierarchy.levels import LOWER, UPPER, TwoLevels, make
 from slipstream.training.features.hierarchy.subgoals import DIRECT
 
@@ -159,6 +161,11 @@ def test_a_new_subgoal_ends_the_low_levels_return_but_not_its_episode() -> None:
     assert not any(step.starts.any() or step.over for step in steps)
     assert steps[0].mask is not None
     assert steps[0].mask.sum(1).tolist() == [9, 4]
+
+
+def test_the_constant_actions_of_a_verdict_are_the_environments() -> None:
+    env = describe(make(Grid, 1, np.random.SeedSequence(0), {}, 0, every=3, reach=2))
+    assert sorted(map(int, list_constant_actions(env).values())) == [0, 1, 2, 3]
 
 
 def test_q_values_explore_on_both_levels() -> None:

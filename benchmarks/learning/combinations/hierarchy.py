@@ -28,7 +28,7 @@ HIERARCHY = {"every": 5, "reach": 4}
 
 
 class Rooms(gym.Env[Any, Any]):
-    """Nine rooms with doors of three cells. The agent sees the four cells around it, and only the goal gives a reward."""
+    """Nine rooms with doors of three cells. The agent sees the four cells around it; only the goal gives a reward."""
 
     def __init__(self) -> None:
         cell = spaces.Box(0, SIZE - 1, (2,), np.float32)
@@ -82,8 +82,17 @@ class Walker(nn.Module):
 def measure_success(algorithm: str, steps: int, seed: int, **options: Any) -> list[float]:
     """Train one run, and return the success rates of its deterministic and of its sampled actions."""
     with tempfile.TemporaryDirectory() as place:
-        common: dict[str, Any] = {"workers": 1, "show": "none", "verdict": False, "run": f"{place}/r"}
-        run = ss.train(Rooms, network=Walker, algorithm=algorithm, total_steps=steps, seed=seed, **common, **options)
+        common: dict[str, Any] = {"workers": 1, "backend": "thread", "show": "none", "verdict": False}
+        run = ss.train(
+            Rooms,
+            network=Walker,
+            algorithm=algorithm,
+            total_steps=steps,
+            seed=seed,
+            run=f"{place}/r",
+            **common,
+            **options,
+        )
         tests = [ss.evaluate(run, episodes=100, deterministic=each) for each in (True, False)]
         return [test.success_rate or 0.0 for test in tests]
 
