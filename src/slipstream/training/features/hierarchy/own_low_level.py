@@ -5,15 +5,17 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from slipstream.assembly.flat_network import FlatNetwork
+from slipstream.assembly.flat_network import FlatNetwork, Traits
 from slipstream.assembly.network import flatten_module
 from slipstream.assembly.network_source import shorten_network_name
 from slipstream.assembly.policy_kind import PolicyKind
 from slipstream.config.user_objects import UserObjects
+from slipstream.config.values import Json
 from slipstream.envs.description import Description
 from slipstream.errors import ConfigError
 from slipstream.policies.kinds.network import NetworkKind
 from slipstream.policies.kinds.own_network import OwnNetworkKind
+from slipstream.rollout import Environment
 from slipstream.training.features.hierarchy.levels import LOWER, UPPER
 
 if TYPE_CHECKING:
@@ -21,11 +23,16 @@ if TYPE_CHECKING:
     from slipstream.nets.policy import Policy
 
 
-class OwnLowLevelKind(OwnNetworkKind):
+class OwnLowLevelKind(PolicyKind):
     """The option `network` names its low level."""
+
+    traits = OwnNetworkKind.traits
 
     def build(self, objects: UserObjects, env: Description, on_device: bool) -> FlatNetwork:
         return flatten_module(self.run, self.make_module(objects, env), on_device)
+
+    def initialize(self, flat: FlatNetwork, env: Environment, own_torso: bool) -> Traits:
+        return OwnNetworkKind(self.run).initialize(flat, env, own_torso)
 
     def make_module(self, objects: UserObjects, env: Description) -> MultiPolicy:
         from slipstream.assembly.own_network import build_own_module
@@ -61,3 +68,6 @@ class OwnLowLevelKind(OwnNetworkKind):
     def describe(self, env: Description | None, own_torso: bool = False, parent: PolicyKind | None = None) -> str:
         upper = NetworkKind(self.run).describe(env)
         return f"{upper} above {shorten_network_name(self.run.network)}"
+
+    def find_equivalent_algorithm(self) -> Json:
+        return OwnNetworkKind(self.run).find_equivalent_algorithm()
