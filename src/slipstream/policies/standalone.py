@@ -177,7 +177,8 @@ class Standalone(nn.Module):
         self.space = subject.encoder.space
         if samples and policy.head.family is not None:
             raise ConfigError(
-                "deterministic: only `act` and `serve` sample from a distribution of your own; give deterministic=True"
+                "deterministic: only `act` and `serve` sample from a distribution of your own; give "
+                "--deterministic or deterministic=True"
             )
         self.kind = policy.kind
         self.samples = samples
