@@ -61,6 +61,8 @@ class Program:
 
     def take(self, value: Value, indices: ArrayLike) -> Value:
         """Gather the elements with these indices, which count row by row."""
+        if value.size and np.array_equal(np.atleast_2d(indices), self._number_elements(value)):
+            return value
         table = self.add_constant(indices, np.int64)
         return self._add("take", table.rows, table.columns, value, table)
 
