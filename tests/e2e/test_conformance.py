@@ -36,8 +36,8 @@ PAGE = (ROOT / "docs/reference/policies.md").read_text()
 STEPS = 1_200
 OUTPUTS = ["parameters", "value", "action"]
 TRAITS: dict[str, Callable[[ss.Policy], bool]] = {
-    "with a custom network, or convolutions other than those of a board": lambda policy: (
-        policy.run.net.torso != "board"
+    "with built-in convolutions other than those of a board": lambda policy: (
+        policy.run.net.torso not in ("board", f"{OwnTorso.__module__}.OwnTorso")
         and (policy.description.images or policy.run.net.torso not in ("auto", "mlp", "table"))
     ),
     "with Dict or Tuple actions": lambda policy: bool(policy.description.decoder.parts),
