@@ -54,13 +54,16 @@ def act(policy: dict[str, Any], observation: Any, mask: Any = None, state: Any =
 
 def choose_numbers(policy: dict[str, Any], x: np.ndarray) -> np.ndarray:
     """Continuous actions in units of half their range, from their means and log standard deviations."""
-    mean, log_std = np.split(x, 2, -1)
-    noise = RANDOM.standard_normal(mean.shape) if "samples" in policy else 0.0
+    mean, log_std = np.split(x, [len(policy["sizes"])], -1)
+    noise = 0.0
+    if "samples" in policy:
+        log_std = np.clip(log_std, -20, 2) if policy["kind"] == "squashed" else log_std
+        noise = np.exp(log_std) * RANDOM.standard_normal(mean.shape)
     if policy["kind"] == "squashed":
-        return np.tanh(mean + np.exp(np.clip(log_std, -20, 2)) * noise)
+        return np.tanh(mean + noise)
     if policy["kind"] == "noisy":
-        return np.clip(np.tanh(mean) + np.exp(log_std) * noise, -1, 1)
-    return mean + np.exp(log_std) * noise
+        return np.clip(np.tanh(mean) + noise, -1, 1)
+    return mean + noise
 
 
 def draw_scores(policy: dict[str, Any], x: np.ndarray) -> np.ndarray:

@@ -119,8 +119,7 @@ def test_onnx_takes_it(network: Any, tmp_path: Path) -> None:
     pytest.importorskip("onnxruntime")
     run = ss.train("CartPole-v1", network=network, run=tmp_path / "run", **QUICK)
     assert Path(ss.export(run, "onnx").file).exists()
-    with pytest.raises(ss.ConfigError, match="takes no network of your own"):
-        ss.export(run, "c")
+    assert Path(ss.export(run, "numpy").file).exists()
 
 
 @pytest.mark.skipif(library.get_library() is None, reason="needs the kernels")

@@ -106,7 +106,7 @@ def test_a_wrong_choice_is_found() -> None:
 def test_numpy_says_what_it_cannot_take(tmp_path: Path) -> None:
     run = run_of(tmp_path / "run", "slipstream/Catch-v0")
     with pytest.raises(
-        ConfigError, match=r"format: numpy takes fully connected networks only.*onnx and torch.export do"
+        ConfigError, match=r"format: numpy takes the built-in torsos mlp, table and board.*onnx and torch.export do"
     ):
         ss.export(run, "numpy")
     assert not list((run / "exports").iterdir())

@@ -21,6 +21,8 @@ from slipstream.policies.standalone import Standalone
 
 TEMPLATE = Path(__file__).with_name("policy.h.in")
 SAMPLING = Path(__file__).with_name("sampling.h.in")
+# The user's text must not end the comment, or continue its line.
+UNSAFE_IN_COMMENT = re.compile(r"[^\w ,.:;'()\[\]=+/-]", re.ASCII)
 
 
 def make_identifier(stem: str) -> str:
@@ -41,8 +43,10 @@ def _write_observation(s: Standalone, source: CSource) -> str:
 
 def _write_number(s: Standalone) -> str:
     """Write element i of the raw continuous action."""
+    if not s.samples and s.head.kind == "gaussian":
+        return "parameters[i]"
     if not s.samples:
-        return "parameters[i]" if s.head.kind == "gaussian" else "$_tanh(parameters[i])"
+        return "$_tanh(parameters[i])"
     log_std = f"parameters[{len(s.head.sizes)} + i]"
     if s.head.kind == "squashed":
         return f"$_tanh(parameters[i] + $_draw_noise($_clip({log_std}, {LOG_STD[0]}f, {LOG_STD[1]}f)))"
@@ -56,7 +60,9 @@ def _write_choice(s: Standalone, first: int, size: int) -> str:
     scores = f"parameters + {first}, {size}"
     if not s.samples:
         return f"$_argmax({scores})"
-    return f"$_draw_greedy({scores}, {EPSILON}f)" if s.by_value else f"$_draw_choice({scores})"
+    if s.by_value:
+        return f"$_draw_greedy({scores}, {EPSILON}f)"
+    return f"$_draw_choice({scores})"
 
 
 def _emit_action(s: Standalone, source: CSource) -> None:
@@ -84,7 +90,9 @@ def _write_checks(s: Standalone) -> Iterator[str]:
         yield "if (!state) status = $__NO_STATE;"
     if s.needs_mask:
         yield "if (!mask) status = $__NO_MASK;"
-    for branch in s.head.branches if s.head.choices else ():
+    if not s.head.choices:
+        return
+    for branch in s.head.branches:
         yield f"if (mask && !$_allows(mask + {branch.start}, {branch.stop - branch.start})) status = $__EMPTY_MASK;"
 
 
@@ -94,6 +102,12 @@ def _define_fallback(s: Standalone, source: CSource) -> str:
         return source.define_constant("fallback", np.clip(0.0, s.low.numpy(), s.high.numpy()))
     first = s.start.numpy().ravel()
     return source.define_constant("fallback", np.clip(0, first, first + s.head.sizes - 1), "long")
+
+
+def _replace_character(found: re.Match[str]) -> str:
+    if found[0].isascii():
+        return " "
+    return f"U+{ord(found[0]):04X}"
 
 
 def _format_comment(s: Standalone, about: Json) -> Iterator[str]:
@@ -108,10 +122,7 @@ def _format_comment(s: Standalone, about: Json) -> Iterator[str]:
     if "deployment" in about:
         lines.append(f"To deploy it: {about['deployment']}")
     for line in lines:
-        # the user's text must not end the comment, or continue its line
-        plain = re.sub(
-            r"[^\w ,.:;'()\[\]=+/-]", lambda c: " " if c[0].isascii() else f"U+{ord(c[0]):04X}", line, flags=re.A
-        )
+        plain = UNSAFE_IN_COMMENT.sub(_replace_character, line)
         yield from textwrap.wrap(" ".join(plain.split()), 120, initial_indent=" * ", subsequent_indent=" *     ")
 
 
@@ -126,7 +137,9 @@ def write(s: Standalone, path: Path, about: Json) -> None:
     Raises:
         ConfigError: as `translate_policy`.
     """
-    targets = {"parameters": "parameters", "state_after": "state"} if s.memory else {"parameters": "parameters"}
+    targets = {"parameters": "parameters"}
+    if s.memory:
+        targets["state_after"] = "state"
     program = translate_policy(s, "c").prune(list(targets))
     source = CSource()
     source.emit_program(program, _write_observation(s, source), targets)
@@ -137,7 +150,7 @@ def write(s: Standalone, path: Path, about: Json) -> None:
         about="\n".join(_format_comment(s, about)),
         observations=len(join_affines(s)[0]),
         actions=len(s.head.sizes),
-        parameters=s.head.parameters,
+        parameters=program.outputs["parameters"].size,
         choices=s.head.choices,
         mask="mask" if s.head.choices else "0",
         state=s.state_size,

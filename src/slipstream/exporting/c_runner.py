@@ -80,7 +80,8 @@ class CompiledHeader:
         mask = given.get("mask", np.ones((rows, s.head.choices)))
         state = np.where(given["starts"][:, None], 0, given["state"]) if s.memory else np.zeros((rows, 0))
         answers = np.array([self._ask(row) for row in np.hstack([obs, mask, state], dtype=np.float64)])
-        parameters, action, state = np.split(answers, np.cumsum([s.head.parameters, len(s.head.sizes)]), 1)
+        end = answers.shape[1] - s.state_size
+        parameters, action, state = np.split(answers, [end - len(s.head.sizes), end], 1)
         action = action.astype(s.action_space.dtype).reshape(rows, *s.action_space.shape)
         return [parameters.astype(np.float32), action, *([state.astype(np.float32)] if s.memory else [])]
 

@@ -19,10 +19,16 @@ ELEMENTWISE = {
     "maximum": "{0} < {1} ? {1} : {0}",
     "minimum": "{0} > {1} ? {1} : {0}",
     "equal": "{0} == {1} ? 1.0f : 0.0f",
+    "less": "{0} < {1} ? 1.0f : 0.0f",
+    "greater": "{0} > {1} ? 1.0f : 0.0f",
     "where": "{0} != 0.0f ? {1} : {2}",
     "tanh": "$_tanh({0})",
     "sigmoid": "$_sigmoid({0})",
     "exp": "$_exp({0})",
+    "expm1": "{0} > 18.0f ? $_exp({0}) : $_expm1({0})",
+    "log": "$_log({0})",
+    "log1p": "$_log1p({0})",
+    "trunc": "$_trunc({0})",
     "sqrt": "$_sqrt({0})",
 }
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -241,6 +241,7 @@ def _write_verified_files(
 ) -> Export:
     """Write each network's file to a temporary name, verify all, and only then rename them."""
     from slipstream.exporting import formats, verify
+    from slipstream.exporting.translation import find_untranslatable_critic
     from slipstream.policies.standalone import Standalone
     from slipstream.policies.subjects import list_subjects
 
@@ -257,6 +258,10 @@ def _write_verified_files(
             seen = verify.select_agent_columns(played, subject, policy.description.agents)
             seen = verify.complete_masks(seen, subject, policy)
             standalone = Standalone(policy, seen.mask is not None, subject, kind.value, samples)
+            if format == "numpy" and (layer := find_untranslatable_critic(standalone)):
+                warn("option", f"the file's value is 0, as the format numpy cannot translate {layer}")
+                subject = replace(subject, has_value=False)
+                standalone.has_value = False
             temporary = own.with_name(f".{os.getpid()}.{own.name}")
             made[own] = temporary, standalone, list(subject.agents.values())
             about = (
@@ -270,6 +275,8 @@ def _write_verified_files(
             ours = verify.run_original_policy(policy, subject, seen, samples)
             if policy.run.network and subject.head.choices and not standalone.by_value:
                 ours, theirs = (verify.centre_logits(subject.head, each) for each in (ours, theirs))
+            if policy.run.network and subject.head.kind == "noisy":
+                ours, theirs = (verify.squash_means(each) for each in (ours, theirs))
             for name, gap in verify.measure_differences(subject.head, ours, theirs).items():
                 deviations[name] = max(gap, deviations.get(name, 0.0))
         worst = max(deviations, key=lambda name: deviations[name])
@@ -322,6 +329,8 @@ def describe(policy: Policy, standalone: Standalone) -> Json:
     statistics = {"mean": standalone.mean.tolist(), "scale": standalone.scale.tolist()}
     drawn = {"categorical": "logits", "multi": "logits of each choice", "gaussian": "means, log standard deviations"}
     drawn |= dict.fromkeys(("squashed", "noisy"), "means before the tanh, log standard deviations")
+    if policy.head.family is not None:
+        drawn["gaussian"] = "the deterministic action, the tensors of the distribution"
     return {
         "slipstream": __version__,
         "run": policy.checkpoint.name if policy.file else policy.checkpoint.resolve().parents[1].name,

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import importlib
 import inspect
+import io
 import json
 import logging
 import re
 import warnings
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, redirect_stderr, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, cast
@@ -23,6 +24,7 @@ from slipstream.config.values import Json
 from slipstream.errors import ConfigError, explain_read_errors
 from slipstream.exporting import c_header, numpy_file
 from slipstream.exporting.c_runner import CompiledHeader
+from slipstream.exporting.tracer import Untranslatable
 from slipstream.policies.standalone import Standalone
 from slipstream.rollout import Array
 
@@ -92,6 +94,9 @@ def write(kind: Format, name: str, standalone: Standalone, path: Path, about: Js
         kind.write(standalone, path, about)
     except (ConfigError, OSError):
         raise
+    except Untranslatable as e:
+        other = "torch.export" if _has_graph(standalone) else "policy"
+        raise ConfigError(f"format: {name} cannot translate {e}; the format {other} takes this network") from None
     except Exception as e:  # an exporter may fail on a custom torso in any way
         reason = next((line for line in str(e).splitlines() if line.strip()), type(e).__name__)
         other = "torch.export" if name != "torch.export" else "onnx"
@@ -112,6 +117,14 @@ def _export_graph(standalone: Standalone) -> Any:
     """The policy as a graph, for any number of rows."""
     provided, rows = _make_example_inputs(standalone), torch.export.Dim("batch")
     return torch.export.export(standalone, provided, dynamic_shapes={"arrays": tuple({0: rows} for _ in provided)})
+
+
+def _has_graph(standalone: Standalone) -> bool:
+    """Try torch's exporter, so that no advice leads to another refusal. It prints the graph of a failure."""
+    with suppress(Exception), _silence_warnings(), redirect_stderr(io.StringIO()):
+        _export_graph(standalone)
+        return True
+    return False
 
 
 @contextmanager

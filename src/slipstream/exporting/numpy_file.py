@@ -171,13 +171,16 @@ def _choose_action(file: dict[str, Array], params: Array, rng: np.random.Generat
         scores = _draw_scores(file, params, rng) if "samples" in file else params
         parts = np.split(scores, np.cumsum(file["sizes"])[:-1], -1)
         return np.asarray(np.stack([part.argmax(-1) for part in parts], -1) + file["start"])
-    mean, log_std = np.split(params, 2, -1)
-    noise = rng.standard_normal(mean.shape) if "samples" in file else 0.0
+    mean, log_std = np.split(params, [len(file["sizes"])], -1)
+    noise = 0.0
+    if "samples" in file:
+        log_std = np.clip(log_std, *LOG_STD) if file["kind"] == "squashed" else log_std
+        noise = np.exp(log_std) * rng.standard_normal(mean.shape)
     if file["kind"] == "squashed":
-        mean = np.tanh(mean + np.exp(np.clip(log_std, *LOG_STD)) * noise)
+        mean = np.tanh(mean + noise)
     elif file["kind"] == "noisy":
-        mean = np.clip(np.tanh(mean) + np.exp(log_std) * noise, -1, 1)
+        mean = np.clip(np.tanh(mean) + noise, -1, 1)
     else:
-        mean = mean + np.exp(log_std) * noise
+        mean = mean + noise
     action = np.clip(file["middle"] + file["stretch"] * mean, file["low"], file["high"])
     return np.asarray(np.rint(action) if "integers" in file else action)

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import math
+from contextlib import suppress
 from typing import Any
 
 import numpy as np
+import torch
 from gymnasium import spaces
 from torch import nn
 
@@ -13,9 +15,12 @@ from slipstream.envs.core.spaces import is_image, list_leaves
 from slipstream.errors import ConfigError
 from slipstream.experience.normalizer import CLIP
 from slipstream.experience.table_normalizer import NORMALIZED_PADDING
+from slipstream.exporting.tracer import ProgramTracer, Untranslatable
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.cores import LSTM, Attention
 from slipstream.nets.distributions import MASKED
+from slipstream.nets.heads import q_values
+from slipstream.nets.own.draws import draw_observations
 from slipstream.nets.policy import Policy
 from slipstream.nets.program import Program, Value
 from slipstream.nets.relative_goals import GAIN
@@ -37,9 +42,25 @@ def translate_policy(policy: Standalone, format: str) -> Program:
     Its observation is one row of the raw entries, less the offsets and times the factors of `join_affines`.
 
     Raises:
-        ConfigError: the network has convolutions or modules of the user's.
+        ConfigError: the network has a built-in torso with convolutions.
+        Untranslatable: names the layer of the user's that a program cannot hold.
     """
     return Translation(policy, format).translate()
+
+
+def has_own_layers(policy: Standalone) -> bool:
+    """Tell whether the network or its torso is the user's."""
+    return isinstance(policy.network, Policy) and policy.network.own_torso
+
+
+def find_untranslatable_critic(policy: Standalone) -> str:
+    """Name the layer of the user's that keeps only the value out of a program; the text is empty if there is none."""
+    if not has_own_layers(policy):
+        return ""
+    translation = Translation(policy, "")
+    with suppress(Untranslatable):  # then the whole export is refused
+        translation.translate()
+    return translation.lacking_for_value
 
 
 def join_affines(policy: Standalone) -> tuple[Array, Array]:
@@ -55,19 +76,26 @@ def join_affines(policy: Standalone) -> tuple[Array, Array]:
 
 
 class Translation:
-    """Each method follows the `forward` of one module. See `Translator` for the public ones."""
+    """Each method follows the `forward` of one built-in module. See `Translator` for the public ones.
+
+    Attributes:
+        is_traced: the network has layers of the user's, so its whole `forward` is traced instead.
+        lacking_for_value: the layer, if any, without which a traced network has all outputs but the value.
+    """
 
     def __init__(self, policy: Standalone, format: str) -> None:
         self.format = format
         self.policy = policy
         self.network = policy.network
+        self.is_traced = has_own_layers(policy)
+        self.lacking_for_value = ""
         self.program = Program()
         self.state = Value("state", 1, policy.state_size)
 
     def translate(self) -> Program:
         """Build the whole program."""
         program = self.program
-        if isinstance(self.network, Policy):
+        if isinstance(self.network, Policy) and not self.is_traced:
             self._check_torsos()
         x = given = self._encode()
         memory = self.policy.last_action
@@ -78,7 +106,11 @@ class Translation:
         if self.policy.errors is not None:
             x = self.policy.errors.translate(program, x)
         program.outputs = {"value": program.add_constant(0.0), "state_after": self.state}
-        program.outputs["parameters"] = self.policy.kind.translate(self, self._normalize(x))
+        x = self._normalize(x)
+        if self.is_traced:
+            program.outputs["parameters"] = self._trace_network(x)
+        else:
+            program.outputs["parameters"] = self.policy.kind.translate(self, x)
         if memory is not None:
             executed = memory.translate_state(program, given, self._compute_action(program.outputs["parameters"]))
             program.outputs["state_after"] = program.join(program.outputs["state_after"], executed)
@@ -100,6 +132,8 @@ class Translation:
         leaves = list_leaves(self.policy.space)
         counts = [math.prod(leaf.shape or ()) for leaf in leaves]
         observation = Value("observation", 1, sum(counts))
+        if self.is_traced and isinstance(self.policy.space, spaces.Box):  # the user's layers get bytes undivided
+            return observation
         if not any(is_image(leaf) or isinstance(leaf, spaces.Discrete | spaces.MultiDiscrete) for leaf in leaves):
             return observation
         parts = []
@@ -290,16 +324,41 @@ class Translation:
     # -- policies
 
     def _check_torsos(self) -> None:
-        if self.network.torso is None:
-            raise ConfigError(
-                f"format: {self.format} takes no network of your own; the formats onnx and torch.export do"
-            )
         for torso in (self.network.torso, self.network.value_torso or self.network.torso):
             if type(torso) not in (MLP, TableTorso, Board):
                 raise ConfigError(
-                    f"format: {self.format} takes fully connected networks only, not {type(torso).__name__}; the "
-                    "formats onnx and torch.export do take it"
+                    f"format: {self.format} takes the built-in torsos mlp, table and board, not "
+                    f"{type(torso).__name__}; the formats onnx and torch.export do take it"
                 )
+
+    def _make_example(self) -> torch.Tensor:
+        """Make one encoded observation that the user's layers take."""
+        if self.network.torso is None:
+            return draw_observations(self.network.task, 1)
+        dtype = torch.uint8 if is_image(self.policy.space) else torch.float32
+        return torch.zeros(1, *self.network.shape, dtype=dtype)
+
+    def _trace_network(self, x: Value) -> Value:
+        """Trace one step. A value that cannot be translated is left out, as no action depends on it."""
+        network = self.network
+        obs = self._make_example()
+        state = torch.zeros(1, network.state_size)
+        tracer = ProgramTracer(self.program)
+        tracer.bind(obs, x)
+        tracer.bind(state, self.state)
+        with tracer.follow(network.network if network.torso is None else network):
+            (parameters, value), after = network(obs[None], state, torch.zeros(1, 1, dtype=torch.bool))
+            if self.policy.by_value:
+                parameters = q_values(parameters, value, self.policy.dueling)
+        result = tracer.read(parameters)
+        if network.state_size:
+            self.program.outputs["state_after"] = tracer.read(after)
+        if self.policy.has_value and not self.policy.by_value:
+            try:
+                self.program.outputs["value"] = tracer.read(value)
+            except Untranslatable as error:
+                self.lacking_for_value = str(error)
+        return result
 
     def run_network(self, x: Value) -> Value:
         """Return the distribution parameters or the Q-values, and set the other outputs."""

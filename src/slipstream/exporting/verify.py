@@ -245,6 +245,12 @@ def centre_logits(head: distributions.Head, outputs: Outputs) -> Outputs:
     return outputs | {"parameters": np.maximum(centred, LEAST_LOGIT)}
 
 
+def squash_means(outputs: Outputs) -> Outputs:
+    """Apply tanh. An actor of the user's may return an action, whose inverse tanh magnifies rounding near a bound."""
+    means, log_std = np.split(outputs["parameters"], 2, -1)
+    return outputs | {"parameters": np.concatenate([np.tanh(means), log_std], -1)}
+
+
 def measure_differences(head: distributions.Head, one: Outputs, other: Outputs) -> dict[str, float]:
     """The largest difference of each output, relative where numbers are larger than 1.
 

@@ -6,8 +6,8 @@ operation, but not of one such as `clamp`, which may act only on other values. S
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from typing import Any
 
@@ -40,6 +40,31 @@ class Uncovered(Exception):
     """Names what the kernels lack."""
 
 
+class RunningLayers:
+    """Knows the layers of a module that are running."""
+
+    def __init__(self) -> None:
+        self.titles = ["the forward of the network"]
+
+    @contextmanager
+    def watch(self, module: nn.Module) -> Iterator[None]:
+        """Follow the calls of this module's layers."""
+
+        def leave(*_: object) -> None:
+            self.titles.pop()
+
+        with ExitStack() as hooks:
+            for name, layer in list(module.named_modules())[1:]:
+                title = f"the layer {name} ({type(layer).__name__})"
+                hooks.enter_context(layer.register_forward_pre_hook(lambda *_, title=title: self.titles.append(title)))
+                hooks.enter_context(layer.register_forward_hook(leave))
+            yield
+
+    def locate(self, function: str) -> str:
+        """Name a function together with the innermost layer."""
+        return f"{function} in {self.titles[-1]}"
+
+
 class Tracer(TorchFunctionMode):
     """Notes for each tensor the layers that it has passed.
 
@@ -52,7 +77,7 @@ class Tracer(TorchFunctionMode):
         super().__init__()
         self.names = {id(parameter): name for name, parameter in policy.named_parameters()}
         self.chains: dict[int, tuple[Tensor, Chain]] = {}  # the tensor is kept, so that no other gets its id
-        self.layers: list[str] = []
+        self.layers = RunningLayers()
         self.uncovered = ""
         self.first_input: float | None = None
 
@@ -70,7 +95,7 @@ class Tracer(TorchFunctionMode):
             self.first_input = float(given[0].detach().abs().max())
         extended = self._extend(chain, name, args, kwargs or {}, given) if made else None
         if extended is None and not self.uncovered:
-            self.uncovered = f"{name} in {self.layers[-1] if self.layers else 'the forward of the network'}"
+            self.uncovered = self.layers.locate(name)
         for tensor in made:
             self.chains[id(tensor)] = tensor, extended or chain
         return result
@@ -96,18 +121,6 @@ class Tracer(TorchFunctionMode):
             return *chain[:-1], replace(last, activation=name)
         return chain if name in PASSED_OVER or (name in SCALING and not chain) or _is_ratio(name, given) else None
 
-    def watch_layers(self, module: nn.Module, hooks: ExitStack) -> None:
-        """Keep the names of the layers that are running."""
-
-        def leave(*_: object) -> None:
-            self.layers.pop()
-
-        for name, layer in module.named_modules():
-            if name:
-                title = f"the layer {name} ({type(layer).__name__})"
-                hooks.enter_context(layer.register_forward_pre_hook(lambda *_, title=title: self.layers.append(title)))
-                hooks.enter_context(layer.register_forward_hook(leave))
-
 
 def _is_ratio(name: str, given: list[Tensor]) -> bool:
     """A Categorical divides its probabilities by their sum."""
@@ -127,8 +140,7 @@ def trace_module(policy: OwnPolicy) -> tuple[Tracer, list[Any]]:
     """Call the module on drawn observations, and return its outputs too."""
     tracer = Tracer(policy)
     obs, state = draw_observations(policy.task, ROWS), draw_state(policy.network, policy.form, ROWS)
-    with ExitStack() as hooks, torch.no_grad():
-        tracer.watch_layers(policy.network, hooks)
+    with tracer.layers.watch(policy.network), torch.no_grad():
         return tracer, call_module(policy.network, policy.form, policy.task, obs, state, around=tracer)
 
 
