@@ -19,6 +19,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 import slipstream as ss
+from slipstream.assembly import store_contents
 from slipstream.cli.main import run as run_command
 from slipstream.exporting import export, numpy_file
 from slipstream.exporting.tracer import ProgramTracer, Untranslatable
@@ -173,6 +174,11 @@ class Branching(own.Separate):
         return super().forward(x / 2 if x.max() > 1e6 else x)
 
 
+class OfProbabilities(own.Separate):
+    def forward(self, x: Tensor) -> Any:
+        return torch.distributions.Categorical(self.actor(x).softmax(-1)), self.critic(x)
+
+
 class Saturated(own.DeterministicActor):
     def forward(self, x: Tensor) -> Tensor:
         return self.max_action * (6 + self.layers(x)).tanh()
@@ -322,6 +328,22 @@ def test_a_random_network(seed: int, tmp_path: Path) -> None:
 def test_each_form_of_network(env: Any, settings: dict[str, Any], tmp_path: Path) -> None:
     maker = None if isinstance(env, str) else env
     assert_exports_act_alike(make_run(tmp_path, env if maker is None else "Own", maker, **settings), maker)
+
+
+@pytest.mark.heavy
+def test_a_confident_policy_whose_logits_torch_clamps_and_the_kernels_do_not(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    plan_store = store_contents.plan_store
+
+    def plan_large_weights(*arguments: Any) -> Any:
+        layout, weights, parts = plan_store(*arguments)
+        return layout, 50 * weights, parts
+
+    monkeypatch.setattr(store_contents, "plan_store", plan_large_weights)
+    run = make_run(tmp_path, "CartPole-v1", network=name(OfProbabilities))
+    assert np.ptp(ss.load(run).outputs(np.random.default_rng(0).normal(0, 0.1, (50, 4))), axis=1).max() > 15
+    assert ss.export(run, "numpy", tolerance=1e-3).difference < 1e-3
 
 
 @pytest.mark.heavy

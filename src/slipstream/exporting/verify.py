@@ -31,7 +31,7 @@ from slipstream.policies.standalone import Standalone, list_input_affines, split
 from slipstream.policies.subjects import Subject
 from slipstream.rollout import Array, Environment
 
-LEAST_LOGIT = -60.0  # below it, float32 has no probability
+LEAST_LOGIT = math.log(np.finfo(np.float32).eps)  # torch's Categorical raises a smaller probability to this
 COPIES = 4
 MAX_SCORE = 6.5  # equal distributions exceed it with a probability below 2 exp(-6.5² / 2), which is 1e-9
 ROUNDING = 1e-3  # relative; a smaller difference of two samples says nothing of their distributions
@@ -239,9 +239,9 @@ def decode_to_raw_inputs(standalone: Standalone, encoded: Array) -> list[Array]:
 
 
 def centre_logits(head: distributions.Head, outputs: Outputs) -> Outputs:
-    """Subtract the largest logit. A network of the user's may normalize its logits, which the kernels leave out."""
+    """Normalize and clamp the logits. A network of the user's may do both, which the kernels leave out."""
     parts = np.split(outputs["parameters"], np.cumsum(head.sizes)[:-1], -1)
-    centred = np.concatenate([part - part.max(-1, keepdims=True) for part in parts], -1)
+    centred = np.concatenate([part - np.logaddexp.reduce(part, -1, keepdims=True) for part in parts], -1)
     return outputs | {"parameters": np.maximum(centred, LEAST_LOGIT)}
 
 
