@@ -158,6 +158,7 @@ class Rollout:
     moments: Array = field(default_factory=lambda: np.zeros(0))
     failures: list[str] = field(default_factory=list)
     source: Source | None = None  # an actor's: what the record says of it
+    sources: tuple[Source, ...] = field(default=(), kw_only=True)  # a learner's: of the rollouts that lie side by side
 
     @property
     def steps(self) -> int:
@@ -476,4 +477,14 @@ class Sequences:
 Drawn = Batch | Sequences
 
 
-RolloutTransform = Callable[[Rollout, np.random.Generator], Rollout]
+class RolloutTransform(Protocol):
+    """Changes rollouts before their gradients are computed. It gets raw observations, and normalizes them."""
+
+    def __call__(self, rollout: Rollout, rng: np.random.Generator) -> Rollout:
+        """Return the rollout to learn from."""
+
+    def save(self) -> dict[str, Array]:
+        """Return what it keeps from one rollout to the next, for a checkpoint."""
+
+    def restore(self, arrays: dict[str, Array]) -> None:
+        """Restore the state that `save` returned."""

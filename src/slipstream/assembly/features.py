@@ -25,7 +25,7 @@ from slipstream.nets.pieces import Piece
 from slipstream.planning import features
 from slipstream.planning.decisions.procedures import Procedure
 from slipstream.planning.plan import Plan
-from slipstream.rollout import Array, Environment, RolloutTransform
+from slipstream.rollout import Array, Environment, Forward, RolloutTransform
 from slipstream.store.layout import Snapshot
 
 BeforeRollout = Callable[[int, Callable[[], bool]], None]  # gets the run's steps, and tells whether to stop waiting
@@ -191,8 +191,10 @@ class Feature:
         """Make the transforms of batches from the replay buffer."""
         return ()
 
-    def make_rollout_transforms(self, env: Environment | Description) -> Sequence[RolloutTransform]:
-        """Make the transforms of rollouts; their actions are then off-policy."""
+    def make_rollout_transforms(
+        self, env: Environment | Description, policy: LearningPolicy, act: Forward
+    ) -> Sequence[RolloutTransform]:
+        """Make the transforms of rollouts, whose actions are then off-policy. `act` uses the weights that learn."""
         return ()
 
     def make_gradient_hook(

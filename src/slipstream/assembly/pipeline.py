@@ -23,7 +23,6 @@ from slipstream.envs.description import describe
 from slipstream.experience import inference_client
 from slipstream.experience.collector import Collector, count_stacked_frames
 from slipstream.experience.compiled_steps import CompiledSteps
-from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.experience.penalties import Penalties
 from slipstream.experience.replay_buffer import demonstrations
 from slipstream.experience.replay_buffer.batches import Inserter, ReplayBatches
@@ -34,7 +33,7 @@ from slipstream.experience.replay_buffer.transforms import Transform
 from slipstream.experience.rollout_queue import RolloutQueue, RolloutRing
 from slipstream.experience.schedules import SCHEDULES
 from slipstream.nets.distributions import log_prob
-from slipstream.rollout import Environment, Rollout, RolloutTransform, Shapes, allocate_aligned, get_rollout_shapes
+from slipstream.rollout import Environment, Forward, RolloutTransform, Shapes, allocate_aligned, get_rollout_shapes
 from slipstream.store.parameters import Store
 
 
@@ -119,20 +118,9 @@ def _make_batch_transforms(
         )
 
 
-def make_rollout_transforms(run: Run, env: Described, normalizer: Normalizer | Normalizers) -> list[RolloutTransform]:
+def make_rollout_transforms(run: Run, env: Described, policy: PolicyCopy, act: Forward) -> list[RolloutTransform]:
     """Make the transforms that a rollout passes before its gradients are computed, in their order."""
-    transforms: list[RolloutTransform] = []
-    for feature in list_features(run):
-        transforms += feature.make_rollout_transforms(env)
-
-    def normalize_rollout(rollout: Rollout, rng: np.random.Generator) -> Rollout:
-        obs = rollout.obs.reshape(-1, *rollout.obs.shape[2:])
-        normalizer.observations(obs, out=obs)
-        return rollout
-
-    if transforms and normalizer.obs and needs_raw_observations(run):
-        transforms.append(normalize_rollout)
-    return transforms
+    return [each for feature in list_features(run) for each in feature.make_rollout_transforms(env, policy, act)]
 
 
 def keeps_behaviour(run: Run) -> bool:
@@ -177,7 +165,7 @@ def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment,
     deferred = run.has_replay or needs_raw_observations(run)  # the learner normalizes
     head = get_head(run, env, network)
     sampler = make_sampler(run, network, head, envs)
-    selector = policy.exploration.selector(sampler, run.algo.rollout_steps, envs, deferred)
+    selector = policy.exploration.selector(sampler, run.algo.rollout_steps, envs, run.has_replay)
     collector = Collector(
         env,
         run.algo.rollout_steps,
@@ -191,6 +179,7 @@ def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment,
         behaviour=keeps_behaviour(run),
         reward_scale=1.0 if normalizes_late(run) else run.reward_scale,
         raw=deferred or normalizes_late(run),
+        scales_rewards=needs_raw_observations(run) and run.normalize_rewards and not run.has_replay,
         forgets=run.forgets,
         spans=context.spans,
         numbers=context.numbers,

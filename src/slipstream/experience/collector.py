@@ -85,6 +85,7 @@ class Collector:
         behaviour: bool = False,
         reward_scale: float = 1.0,
         raw: bool = False,
+        scales_rewards: bool = False,
         forgets: bool = False,
         spans: Timer | None = None,
         numbers: MetricSink | None = None,
@@ -96,6 +97,7 @@ class Collector:
 
         `raw`: normalize only the policy's input, and store raw observations. `forgets`: the statistics will change
         before learning, so bootstrap values are raw too. `numbers`: accumulates `info` metrics.
+        `scales_rewards`: normalize the rewards although the observations are `raw`.
         """
         described = describe(env)
         selector = selector or ActionSelector(partial(distributions.sample, env.head))
@@ -113,6 +115,7 @@ class Collector:
         self.stack = count_stacked_frames(described, normalizer.obs)
         self.params: Array | None = None  # [T, B, P], what the network said
         self.behaviour, self.as_given = behaviour, raw
+        self.scales_rewards = scales_rewards or not raw
         self.forgetting = normalizer if forgets and isinstance(normalizer, Normalizer) else None
         self.log_prob = log_prob or partial(distributions.log_prob, env.head)
 
@@ -351,14 +354,14 @@ class Collector:
         # Values bootstrap past a time limit, so the returns that a support must hold continue there too.
         over = r.terminated if self.normalizer.support else ended
         statistics = self.normalizer.gather(self.raw, earned, r.valid, over, self.discounted)
-        if self.normalizer.invariant and not self.as_given:
+        if self.normalizer.invariant and self.scales_rewards:
             self._include(r, statistics)
         if self.as_given:
             if self.raw is not None and self.forgetting is not None:
                 self.forgetting.restore_units(self.raw, r.obs)
             elif self.raw is not None:
                 r.obs[:] = self.raw
-        elif self.normalizer.reward:
+        if self.normalizer.reward and self.scales_rewards:
             self.normalizer.scale_rewards(r.reward)
         if self.reward_scale != 1:
             r.reward *= np.float32(self.reward_scale)

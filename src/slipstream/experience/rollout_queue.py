@@ -232,8 +232,8 @@ class RolloutQueue:
             row[Counter.LAG] += version - behind
             row[Counter.LAG_MAX] = max(row[Counter.LAG_MAX], version - behind)
         self.taken = tuple((actor, number) for _, actor, number in chosen)
-        self.sources = tuple(p.source for p in parts if p.source is not None)
         self.rollout = concatenate_rollouts(parts, self.room, self.sizes)
+        self.sources = self.rollout.sources
         return self.rollout
 
     def release(self) -> None:
@@ -283,4 +283,5 @@ def concatenate_rollouts(parts: list[Rollout], room: Rollout, sizes: tuple[int, 
         version=min(p.version for p in parts),
         samples=sum(p.samples for p in parts),
         moments=moments,
+        sources=tuple(p.source for p in parts if p.source is not None),
     )

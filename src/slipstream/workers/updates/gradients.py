@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from contextlib import nullcontext
 from dataclasses import replace
+from functools import cached_property
 from time import perf_counter
 from typing import TYPE_CHECKING, cast
 
@@ -22,7 +23,7 @@ from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
 from slipstream.envs.description import describe
 from slipstream.nets.kernels.policy import CompiledPolicy
-from slipstream.rollout import Array, Drawn, Rollout, Saved
+from slipstream.rollout import Array, Drawn, Forward, Rollout, Saved
 from slipstream.store.clipping import clip_gradient, count_clipping
 from slipstream.store.contribution import NO_SUMS, Contribution
 from slipstream.store.counters import Counter, Phase
@@ -81,7 +82,7 @@ class Gradients:
         self.context = context
         self.policy = policy
         self.settings = UpdateSettings.from_run(run)
-        self.transforms = make_rollout_transforms(run, env, policy.normalizer)
+        self.transforms = make_rollout_transforms(run, env, policy, self._act)
         self.learning = make_backward(context, policy)
         self.buffers: BufferUpdates | None = None
         if any(policy.flat.list_changing_buffers()):
@@ -108,6 +109,18 @@ class Gradients:
         self.sums: Array | None = None  # of its advantages, until those of all workers have been applied
         self.kl: Array | None = None  # likewise the samples of the last minibatch, and their summed KL divergence
         self.last_kl = NO_SUMS  # the same, for the control of the learning rate at the end of the batch
+
+    @cached_property
+    def _acting(self) -> Forward:
+        if not self.context.run.stays_on_device:
+            return self.policy.flat.make_acting_functions()[0]
+        from slipstream.nets.torch_forward import make_torch_forward  # imports torch
+
+        return make_torch_forward(cast("Network", self.learning.get_network()))[0]  # the host's weights are old
+
+    def _act(self, obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
+        """Compute one step with the weights that learn. Few runs do, so the function is made on demand."""
+        return self._acting(obs, state, starts)
 
     @property
     def left(self) -> int:
@@ -356,6 +369,8 @@ class Gradients:
             values["replays"] = self.replays.left
             values["samples"] = self.steps
             arrays |= _add_prefix("replay.", self.replays.buffer.save())
+        for number, transform in enumerate(self.transforms):
+            arrays |= _add_prefix(f"transform{number}.", transform.save())
         if self.compressor is not None:
             values["compress"] = self.settings.compress
             values["compressor"], kept = self.compressor.save()
@@ -372,6 +387,8 @@ class Gradients:
         if self.replays is not None:
             self.replays.buffer.restore(_select_prefix("replay.", arrays))
             self.replays.left = 0 if self.replays.buffer.is_empty else values["replays"]
+        for number, transform in enumerate(self.transforms):
+            transform.restore(_select_prefix(f"transform{number}.", arrays))
         if self.compressor is None or "compressor" not in values:
             return
         try:
