@@ -17,8 +17,7 @@ def _may_normalize_observations(case: Case) -> bool:
 
 
 def _may_normalize_rewards(case: Case) -> bool:
-    in_raw_units = {"reward_scale", "algo.lowest_reward", "algo.highest_reward"} & case.asked.keys()
-    return not (in_raw_units or case.asked.get("algo.hindsight"))
+    return not {"reward_scale", "algo.lowest_reward", "algo.highest_reward"} & case.asked.keys()
 
 
 def _describe_normalization(case: Case) -> str:

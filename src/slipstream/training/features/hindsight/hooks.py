@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from slipstream.assembly.features import Feature, Setup
+from slipstream.assembly.features import Feature, LearningPolicy, Setup
 from slipstream.assembly.worker_context import WorkerContext
+from slipstream.config.facts import Facts
 from slipstream.config.run import Run, UserObjects
+from slipstream.config.values import Json
 from slipstream.envs.core.goals import (
+    Goals,
     find_goals,
     find_needed_info,
     locate_goals,
@@ -20,7 +23,8 @@ from slipstream.errors import ConfigError
 from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.experience.replay_buffer.buffer import ReplayBuffer
 from slipstream.experience.replay_buffer.transforms import Transform
-from slipstream.rollout import Environment, RolloutTransform
+from slipstream.planning.decisions.procedures import Procedure
+from slipstream.rollout import Environment, Forward, RolloutTransform
 from slipstream.training.features.hierarchy.levels import Levels
 from slipstream.training.features.hierarchy.relabelling import LevelsHindsight
 from slipstream.training.features.hindsight import reward_model
@@ -32,13 +36,31 @@ from slipstream.training.features.hindsight.sampling import HindsightSampling
 class Hooks(Feature):
     """Relabels batches of the replay buffer, or on-policy rollouts. See `Feature` for each hook."""
 
+    PROCEDURE = Procedure(
+        "rewards of on-policy HER",
+        when="`algo.hindsight` with a preset, and a network whose actor and critic may share layers",
+        sets="normalize_rewards",
+        reason="the value loss would swamp the shared layers",
+        benchmark="learning.combinations.hindsight",
+    )
     CHANGES_OBSERVATIONS = True
+
+    def choose_options(self, facts: Facts | None, own_torso: bool) -> Json:
+        run = self.run
+        if run.has_replay or facts is not None or run.reward_scale != 1:  # a derived configuration has decided it
+            return {}
+        may_share_layers = own_torso or run.net.core != "none" or run.net.critic == "shared"
+        return {"normalize_rewards": True} if may_share_layers else {}
 
     def set_up(self, setup: Setup) -> None:
         env = setup.env
-        self.make_rollout_transforms(env)
-        if self.run.network and setup.has_state:
-            raise ConfigError("network: a recurrent one is incompatible with HER, which changes the observations")
+        if not self.run.has_replay:
+            find_rollout_goals(self.run, env)
+        elif self.run.network and setup.has_state:
+            raise ConfigError(
+                "network: a recurrent one is incompatible with HER in a replay buffer, whose goals are for single "
+                "steps; give replay.hindsight none"
+            )
         if isinstance(env, Levels) and find_needed_info(env.level.env):
             setup.messages.append(
                 "compute_reward reads info, which is empty when HER relabels the steps of a hierarchical agent"
@@ -68,10 +90,23 @@ class Hooks(Feature):
             return []
         return [HindsightSampling(relabelling, self.run.replay.moved, self.run.replay.filtered)]
 
-    def make_rollout_transforms(self, env: Environment | Description) -> Sequence[RolloutTransform]:
-        if self.run.has_replay:
+    def make_rollout_transforms(
+        self, env: Environment | Description, policy: LearningPolicy, act: Forward
+    ) -> Sequence[RolloutTransform]:
+        run = self.run
+        if run.has_replay:
             return []
-        return [make_rollout_relabelling(self.run, env)]
+        goals = find_rollout_goals(run, env)
+        assert isinstance(policy.normalizer, Normalizer)  # a team has no goals
+        relabelling = HindsightRollouts(
+            goals,
+            run.algo.hindsight,
+            run.reward_scale,
+            normalizer=policy.normalizer,
+            pulled=policy.snapshot.moments,
+            act=act,
+        )
+        return [relabelling]
 
     def _asks_for_rewards(self, env: Description | None) -> bool:
         return env is not None and (env.relabels or env.has_levels)
@@ -108,17 +143,17 @@ def make_relabelling(run: Run, env: Environment | Description, buffer: ReplayBuf
     return LevelsHindsight(buffer, goals, *options, env.level)
 
 
-def make_rollout_relabelling(run: Run, env: Environment | Description) -> HindsightRollouts:
-    """Make the HER for on-policy rollouts; raise ConfigError without goals, or for an incompatible option."""
+def find_rollout_goals(run: Run, env: Environment | Description) -> Goals:
+    """Find the goals that `algo.hindsight` replaces; raise ConfigError if there are none."""
+    if run.hierarchy.every:
+        raise ConfigError(
+            f"algo.hindsight: {run.algo.hindsight} relabels the goals of one policy, and not the subgoals of "
+            f"hierarchy.every {run.hierarchy.every}; give algo.hindsight 0"
+        )
     goals = find_goals(env)
     if goals is None:
         raise ConfigError(
             f"algo.hindsight: {run.algo.hindsight} is for goal-conditioned environments, whose observations are a Dict "
             f"with achieved_goal and desired_goal, not for {run.env}"
         )
-    incompatible = "is incompatible with algo.hindsight, which changes the observations"
-    if run.normalize_rewards:
-        raise ConfigError(f"normalize_rewards: True {incompatible}")
-    if run.net.core != "none":
-        raise ConfigError(f"net.core: {run.net.core} {incompatible}")
-    return HindsightRollouts(goals, run.algo.hindsight, run.reward_scale)
+    return goals
