@@ -28,7 +28,7 @@ MAX_SMALL_FEATURES = 12  # up to which two layers of 64 units learn as well as w
 
 def needs_recurrence(case: Case) -> bool:
     """Tell whether the environment is partially observable, and the user has not chosen the kind of network."""
-    if not case.facts.hidden or case.own_torso or {"net.core", "net.critic", "algo.hindsight"} & case.asked.keys():
+    if not case.facts.hidden or case.own_torso or {"net.core", "net.critic"} & case.asked.keys():
         return False
     return not (uses_tables(case.asked) and case.facts.tables.has_row_actions)
 
