@@ -77,6 +77,7 @@ class Declaration:
         fixed: the weights or the optimizer's state depend on it, so `resume` cannot change it. None: as its section.
         in_policy: a policy file holds it. None: as its section; False in such a section: the file has its default.
         recent: a user's copy of an algorithm's file may lack this hyperparameter, and still take its defaults.
+        stands_alone: the `needs` of its section do not apply to it.
     """
 
     within: Range | None = None
@@ -86,6 +87,7 @@ class Declaration:
     fixed: bool | None = None
     in_policy: bool | None = None
     recent: bool = False
+    stands_alone: bool = False
 
 
 def option(
@@ -99,10 +101,12 @@ def option(
     in_policy: bool | None = None,
     documented: bool = True,
     recent: bool = False,
+    stands_alone: bool = False,
     kw_only: Any = MISSING,  # a boolean; by default as its class says
 ) -> Value:
     """Declare a field of a dataclass as an option; see `Declaration`. Help leaves out one that is not `documented`."""
-    metadata = {KEY: Declaration(within, group, needs, acts_if, fixed, in_policy, recent), "documented": documented}
+    declaration = Declaration(within, group, needs, acts_if, fixed, in_policy, recent, stands_alone)
+    metadata = {KEY: declaration, "documented": documented}
     if isinstance(default, dict):
         factory: Callable[[], Value] = default.copy  # type: ignore[assignment]
         return field(default_factory=factory, kw_only=kw_only, metadata=metadata)
@@ -159,7 +163,7 @@ def list_settings(
         name = prefix + each.name
         value = vars(options)[each.name]
         own = declarations.get(each.name) or borrowed.get(name, Declaration())
-        if section.needs:
+        if section.needs and not own.stands_alone:
             own = replace(own, needs=section.needs + own.needs)
         if section.fixed and own.fixed is None:
             own = replace(own, fixed=True)

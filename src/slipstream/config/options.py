@@ -63,6 +63,12 @@ USES_RMSPROP = requires("run.algo.optimizer", "algo.optimizer is {run.algo.optim
 HAS_EPSILON = excludes("run.algo.optimizer", "algo.optimizer is sgd", among=("sgd",))
 HAS_SCHEDULES = requires("built.schedules", "every schedule is constant")
 IS_RECURRENT = requires("run.chain", "is an option of recurrent networks; use net.core: lstm")
+HAS_SAMPLER = requires(
+    "run.has_sampler",
+    "is an option of a3c and of algorithms with a replay buffer (dqn, sac, td3, tqc, xqc), not of {run.algorithm!r}",
+    hides=True,
+)
+HAS_REPLAYS = requires("run.algo.replays", "algo.replays is 0")
 HAS_PRIORITIES = excludes("run.replay.kind", "replay.kind is uniform", among=("uniform",))
 RELABELS: tuple[Condition, ...] = (
     excludes("run.replay.hindsight", "replay.hindsight is none", among=("none",)),
@@ -433,8 +439,9 @@ class Chain:
 class Replay:
     """The replay buffer, hindsight experience replay (HER) and demonstrations, for off-policy algorithms."""
 
-    kind: str = "prioritized"
-    """How transitions are sampled: `uniform`, `prioritized`, or a sampler of your own."""
+    kind: str = option("prioritized", needs=(HAS_SAMPLER,), acts_if=(HAS_REPLAYS,), stands_alone=True)
+    """How transitions are sampled: `uniform`, `prioritized`, or a sampler of your own. For a3c it samples trajectories,
+    and turns on algo.replays."""
     capacity: int = option(100_000, AT_LEAST_ONE, fixed=False)
     """Size of the replay buffer, in transitions of all actors."""
     place: str = option("", fixed=False)
@@ -454,10 +461,12 @@ class Replay:
     throttle: bool = option(True, fixed=False)
     """Actors wait for a learner that is behind the replay ratio. Without it the ratio is an upper bound, and the
     learner makes as many updates as the time allows."""
-    alpha: float = option(0.6, NOT_NEGATIVE, acts_if=(HAS_PRIORITIES,))
+    alpha: float = option(
+        0.6, NOT_NEGATIVE, needs=(HAS_SAMPLER,), acts_if=(HAS_REPLAYS, HAS_PRIORITIES), stands_alone=True
+    )
     """Priority exponent of prioritized replay; 0 is uniform."""
-    beta: float = option(0.4, FRACTION, acts_if=(HAS_PRIORITIES,))
-    """Initial importance-sampling exponent of prioritized replay, annealed to 1."""
+    beta: float = option(0.4, FRACTION, needs=(HAS_SAMPLER,), acts_if=(HAS_REPLAYS, HAS_PRIORITIES), stands_alone=True)
+    """Importance-sampling exponent of prioritized replay; annealed to 1, except for a3c."""
     hindsight: Literal["none", "auto", "future", "final", "episode"] = option("none")
     """HER's goal selection strategy (Andrychowicz et al. 2017). auto: future if the environment is goal-conditioned."""
     relabelled: float = option(0.8, FRACTION, acts_if=RELABELS)

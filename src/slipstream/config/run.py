@@ -432,6 +432,11 @@ class Run:
     replay: Replay = option(
         Replay(),
         needs=(
+            excludes(
+                "run.algo.replay_rollouts",
+                "is an option of algorithms with a replay buffer (dqn, sac, td3, tqc, xqc), not of {run.algorithm!r}, "
+                "whose workers replay their own rollouts: see algo.replays",
+            ),
             requires(
                 "run.has_replay",
                 "is an option of algorithms with a replay buffer (dqn, sac, td3, tqc, xqc), not of {run.algorithm!r}",
@@ -631,6 +636,11 @@ class Run:
     def has_replay(self) -> bool:
         """Whether the learner samples from a replay buffer."""
         return find_algorithm(self.algorithm).REPLAY
+
+    @property
+    def has_sampler(self) -> bool:
+        """Whether `replay.kind` can choose what is learned from: transitions, or a worker's stored trajectories."""
+        return self.has_replay or (self.algo is not None and "replays" in vars(self.algo))
 
     @property
     def replay_rows(self) -> int:

@@ -34,6 +34,7 @@ from slipstream.planning.completion import complete_run
 from slipstream.planning.decisions import procedures
 from slipstream.planning.decisions.algorithms import rank_algorithms
 from slipstream.planning.decisions.conditions import REFERENCE_WORKERS, count_reference_workers
+from slipstream.planning.decisions.short_rollouts import imply_replays
 from slipstream.planning.env_limits import fit_environments
 from slipstream.planning.features import list_features
 from slipstream.planning.learner_kind import find_learner
@@ -68,8 +69,15 @@ def resolve(request: Request, access: Access, facts: Facts | None, machine: Mach
     blank = Plan(request, access, facts if is_derived(request, access) else None, machine, Run())
     stated = _expand_shorthands(request)
     plan = _build_plan(blank, stated)
+    if implied := imply_replays(plan.run, stated):
+        stated |= implied
+        plan = _build_plan(blank, stated)
     if request.config is None:
         plan = _ignore_redundant_options(blank, stated, plan)
+    if implied:
+        origins = dict.fromkeys(implied, procedures.REPLAYS.explain())
+        note = "each rollout is followed by a replay of stored ones (algo.replays 1), as their sampling is given"
+        plan = replace(plan, origins=plan.origins | origins, notes=(*plan.notes, note))
     if access.own_torso:
         plan = _adopt_own_code(plan)
     return _record_stated_origins(plan)

@@ -31,6 +31,7 @@ from slipstream.evaluation.seen_data import DATA_OPTIONS, refuse_seen_test
 from slipstream.planning.batch import raise_limits_for_workers
 from slipstream.planning.checks import check_resumed, check_run
 from slipstream.planning.completion import complete_run
+from slipstream.planning.decisions.short_rollouts import imply_replays
 from slipstream.planning.devices import MIN_IMAGE_FEATURES, choose_device
 from slipstream.planning.plan import Plan
 from slipstream.planning.time_limits import get_time_limit
@@ -173,6 +174,8 @@ def apply_overrides(old: Run, settings: Json, objects: UserObjects, directory: P
         objects.env(**new.env_kwargs)
     _refuse_unplayed_changes(old, new, objects, is_list_given="scenarios" in settings)
     asked = flatten_options(nest_options(settings))
+    if "algo.replays" not in asked:
+        new = run_from_dict(nest_options(imply_replays(new, asked)), new)
     if settings.keys() & DATA_OPTIONS:
         refuse_seen_test(new, objects, directory)
     rule = (new.update, new.compress, new.rule) != (old.update, old.compress, old.rule) or "update" in asked

@@ -59,4 +59,10 @@ MACHINE = Procedure(
     reason="for this machine",
     benchmark="micro.networks",
 )
-PROCEDURES = (ACCESS, CONFLICT, LAYOUT, TIME_LIMIT, MACHINE)
+REPLAYS = Procedure(
+    "replays",
+    when="a3c with `replay.kind`, `replay.alpha` or `replay.beta`",
+    sets="algo.replays",
+    reason="there must be replays to sample",
+)
+PROCEDURES = (ACCESS, CONFLICT, LAYOUT, TIME_LIMIT, MACHINE, REPLAYS)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from slipstream.config.run import Run
+from slipstream.errors import ConfigError
 from slipstream.planning.decisions.conditions import (
     BOARD_GAME,
     GAME,
@@ -11,7 +13,24 @@ from slipstream.planning.decisions.conditions import (
     get_step_budget,
     when_set,
 )
-from slipstream.planning.decisions.record import Decision, Formula, restrict_decisions
+from slipstream.planning.decisions.record import Decision, Formula, Options, restrict_decisions
+
+SAMPLER_OPTIONS = ("replay.kind", "replay.alpha", "replay.beta")
+
+
+def imply_replays(run: Run, stated: Options) -> Options:
+    """Turn on the replays of a run that has none, if the user has said how to sample them, even as the default does.
+
+    Raises:
+        ConfigError: the user has also turned them off.
+    """
+    given = [name for name in SAMPLER_OPTIONS if name in stated]
+    if not given or vars(run.algo).get("replays") != 0:
+        return {}
+    if "algo.replays" in stated:
+        raise ConfigError(f"{given[0]}: {stated[given[0]]} has nothing to sample with algo.replays 0; give 1 or more")
+    return {"algo.replays": 1}
+
 
 SHORT_ROLLOUT_DECISIONS = restrict_decisions(
     ("a3c", "impala"),
