@@ -14,7 +14,7 @@ import numpy as np
 
 from slipstream.algos import impala, tensor_loss
 from slipstream.config.declarations import check_declared_ranges, option, requires
-from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
+from slipstream.config.options import HAS_EPSILON, HAS_REPLAYS, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE, Range
 from slipstream.errors import ConfigError
 from slipstream.returns import gae, normalized, vtrace
@@ -31,7 +31,6 @@ if TYPE_CHECKING:
 DEFAULTS_OF = "a3c"
 BONUS = TURNS = True  # see `advantages`
 HAS_POLICY_LAG = requires("run.has_policy_lag", "no other worker changes the weights during a rollout")
-HAS_REPLAYS = requires("run.algo.replays", "algo.replays is 0")
 STORED_ROLLOUTS = Range(1, 10_000, "is not between 1 and 10,000")
 SEARCH = {  # search space: (low, high), or a list of choices
     "learning_rate": (1e-4, 1e-2),
@@ -83,7 +82,7 @@ class Hyperparameters:
     older policy that has acted. That removes most of the staleness."""
     replays: int = option(0, NOT_NEGATIVE)
     """Gradients that a worker computes from its stored rollouts after each fresh one, at the newest weights and
-    corrected by V-trace. Trajectories are sampled by TD error and by age."""
+    corrected by V-trace. `replay.kind` samples the trajectories, by default by TD error and by age."""
     replay_rollouts: int = option(8, STORED_ROLLOUTS, acts_if=(HAS_REPLAYS,))
     """The latest rollouts that each worker stores for `replays`."""
 
@@ -92,8 +91,6 @@ class Hyperparameters:
         check_declared_ranges(self, "algo.")
         if self.hindsight and self.normalize_advantages:
             raise ConfigError("algo.normalize_advantages: True is incompatible with algo.hindsight")
-        if self.hindsight and self.replays:
-            raise ConfigError(f"algo.replays: {self.replays} is incompatible with algo.hindsight; use 0")
 
     @property
     def is_off_policy(self) -> bool:

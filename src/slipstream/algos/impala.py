@@ -15,7 +15,8 @@ from slipstream.config.declarations import check_declared_ranges, option
 from slipstream.config.options import HAS_EPSILON, HAS_SCHEDULES, USES_RMSPROP
 from slipstream.config.ranges import AT_LEAST_ONE, FRACTION, NOT_NEGATIVE
 from slipstream.errors import ConfigError
-from slipstream.returns import vtrace
+from slipstream.returns import Traced, vtrace
+from slipstream.rollout import Array, Rollout
 from slipstream.schedule import Shape, scheduled
 from slipstream.twins import compiled_twin
 
@@ -110,10 +111,7 @@ def loss(
     r, T = rollout, len(rollout.action)
     (params, value), _ = policy(r.observations(), r.state, r.starts, carry=False)
     log_prob, entropy = log_prob_and_entropy(policy.head, params[:T], r.action, r.mask)
-    recursion = partial(
-        vtrace, r.host, gamma=hyper.gamma, lam=hyper.trace_lambda, rho_bar=hyper.rho_bar, c_bar=hyper.c_bar
-    )
-    change, delta, carried, rho = r.scan(recursion, value, log_prob)
+    change, delta, carried, rho = r.scan(partial(_compute_traces, hyper, r.host), value, log_prob)
     target = value[:T].detach() + change
 
     weight = r.valid / max(1, r.samples) * (1 if r.weight is None else r.weight)
@@ -133,3 +131,10 @@ def loss(
         "explained_variance": compute_explained_variance(value[:T], target, r.valid),
         "approx_kl": (log_ratio.exp() - 1 - log_ratio).sum() / max(1, r.samples),
     }
+
+
+def _compute_traces(hyper: Hyperparameters, rollout: Rollout, value: Array, log_prob: Array) -> Traced:
+    """Run V-trace, and keep its TD errors as the priorities with which A3C replays relabelled rollouts."""
+    trace = vtrace(rollout, value, log_prob, hyper.gamma, hyper.trace_lambda, hyper.rho_bar, hyper.c_bar)
+    rollout.set_errors(trace.delta)
+    return trace

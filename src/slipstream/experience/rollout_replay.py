@@ -3,21 +3,20 @@
 A cell is one trajectory: a column of a rollout, with its behaviour probabilities and its first recurrent state. The
 buffer is private to the worker, so its gradients remain a function of its seeds and of the weights that it has pulled.
 
-P(i) is proportional to (p_i 2^(-age_i / h))^alpha. p_i is the trajectory's priority from its last TD errors, its age
-counts the worker's rollouts, and the half-life h is a quarter of the capacity.
+The sampler of `replay.kind` gets p_i 2^(-age_i / h) as the error of trajectory i. p_i is its priority from its last TD
+errors, its age counts the worker's rollouts, and the half-life h is a quarter of the capacity. As all ages change with
+every rollout, each draw has a new sampler, which gets the cells from the oldest to the newest.
 """
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 import numpy as np
 
-from slipstream.experience.replay_buffer.samplers.prioritized import MIN_PRIORITY, Sampler
+from slipstream.config.options import Replay
+from slipstream.config.registry import find_sampler
+from slipstream.experience.replay_buffer.samplers.prioritized import MIN_PRIORITY
 from slipstream.rollout import Array, Rollout, allocate_aligned
 
-ALPHA = 0.6
-BETA = 0.4
 HALF_LIVES = 4  # in the time that a trajectory stays in the buffer
 COLUMN_AXES = {
     "obs": 1,
@@ -40,8 +39,10 @@ COLUMN_AXES = {
 class RolloutReplay:
     """A ring of `capacity` rollouts. The first rollout gives the arrays their shapes."""
 
-    def __init__(self, capacity: int) -> None:
+    def __init__(self, capacity: int, options: Replay) -> None:
         self.capacity = capacity
+        self.options = options
+        self.make_sampler = find_sampler(options.kind).Sampler
         self.arrays: dict[str, Array] = {}
         self.priorities = np.zeros(0, np.float32)  # of each cell; 0 if it has no valid step
         self.added = 0
@@ -81,14 +82,7 @@ class RolloutReplay:
 
     def sample(self, rng: np.random.Generator) -> tuple[Array, Rollout]:
         """Sample as many trajectories as a rollout has; return their cells, and them as one rollout."""
-        held = np.flatnonzero(self.priorities)
-        ages = (self.added - 1 - held // self.columns) % self.capacity
-        sampler = Sampler(len(self.priorities), SimpleNamespace(alpha=ALPHA))
-        sampler.put(held, np.ones(len(held), bool))
-        recency = 0.5 ** (HALF_LIVES * ages / self.capacity)
-        sampler.update(held, self.priorities[held] * recency.astype(np.float32))
-        cells, _ = sampler.sample(self.columns, rng, BETA)
-
+        cells, weights = self._choose_cells(rng)
         arrays = {}
         for name, array in self.arrays.items():
             shape = list(array.shape)
@@ -96,10 +90,26 @@ class RolloutReplay:
             arrays[name] = allocate_aligned(tuple(shape), array.dtype)
             np.take(array, cells, COLUMN_AXES[name], arrays[name], "clip")
         rollout = Rollout(**arrays, stack=self.stack, samples=int(arrays["valid"].sum()))  # type: ignore[arg-type]
-        # The importance weights undo the preference for large errors only, as that for recent steps is no bias.
-        weights = self.priorities[cells] ** np.float32(-ALPHA * BETA)
-        rollout.weight = np.tile(weights / weights.mean(), (len(rollout.reward), 1))
+        rollout.weight = np.tile(weights, (len(rollout.reward), 1))
         return cells, rollout
+
+    def _choose_cells(self, rng: np.random.Generator) -> tuple[Array, Array]:
+        """Return the cells of a replay, and their weights in the loss."""
+        options = self.options
+        oldest = self.added % self.capacity * self.columns
+        held = np.roll(np.arange(len(self.priorities)), -oldest)
+        held = held[self.priorities[held] > 0]
+        ages = (self.added - 1 - held // self.columns) % self.capacity
+        sampler = self.make_sampler(len(self.priorities), options)
+        sampler.put(held, np.ones(len(held), bool))
+        recency = 0.5 ** (HALF_LIVES * ages / self.capacity)
+        sampler.update(held, self.priorities[held] * recency.astype(np.float32))
+        cells, weights = sampler.sample(self.columns, rng, options.beta, 1)
+        if options.kind != "prioritized":
+            return cells, np.asarray(weights, np.float32)
+        # The importance weights undo the preference for large errors only, as that for recent steps is no bias.
+        weights = self.priorities[cells] ** np.float32(-options.alpha * options.beta)
+        return cells, weights / weights.mean()
 
     def update_priorities(self, cells: Array, rollout: Rollout) -> None:
         """Set the priorities of a rollout's cells from its `error`, and drop those whose error is not finite."""

@@ -64,7 +64,7 @@ class RolloutPass:
 def differentiate_a3c(hyper: A3C, net: CompiledPolicy, rollout: Rollout, steps: int, horizon: int) -> dict[str, float]:
     """Set the gradient of A3C's loss; returns its terms."""
     if hyper.hindsight:
-        return differentiate_impala(hyper.corrected(), net, rollout, steps, horizon)
+        return differentiate_impala(hyper.corrected(), net, rollout, steps, horizon, hyper.replays > 0)
     outputs = RolloutPass(net, rollout)
     log_prob = outputs.log_prob if hyper.is_off_policy and rollout.log_prob is not None else None
     settings = hyper.gamma, hyper.gae_lambda, 1.0, 1.0
@@ -80,12 +80,14 @@ def differentiate_a3c(hyper: A3C, net: CompiledPolicy, rollout: Rollout, steps: 
 
 
 def differentiate_impala(
-    hyper: Impala, net: CompiledPolicy, rollout: Rollout, steps: int, horizon: int
+    hyper: Impala, net: CompiledPolicy, rollout: Rollout, steps: int, horizon: int, sets_errors: bool = False
 ) -> dict[str, float]:
     """Set the gradient of IMPALA's loss; returns its terms."""
     outputs = RolloutPass(net, rollout)
     settings = hyper.gamma, hyper.trace_lambda, hyper.rho_bar, hyper.c_bar
     trace, kl = vtrace(net.library, rollout, outputs.value, outputs.log_prob, settings)
+    if sets_errors:
+        rollout.set_errors(trace.delta)
     advantage = trace.advantage
     if rollout.bonus is not None:
         advantage += rollout.bonus

@@ -19,7 +19,7 @@ class Replays:
 
     def __init__(self, context: WorkerContext) -> None:
         self.context = context
-        self.buffer = RolloutReplay(context.run.algo.replay_rollouts)
+        self.buffer = RolloutReplay(context.run.algo.replay_rollouts, context.run.replay)
         self.left = 0
         self.cells: Array | None = None  # of the replay whose gradient is being computed
 
