@@ -174,8 +174,8 @@ def apply_overrides(old: Run, settings: Json, objects: UserObjects, directory: P
         objects.env(**new.env_kwargs)
     _refuse_unplayed_changes(old, new, objects, is_list_given="scenarios" in settings)
     asked = flatten_options(nest_options(settings))
-    if "algo.replays" not in asked:
-        new = run_from_dict(nest_options(imply_replays(new, asked)), new)
+    if implied := imply_replays(new, asked):
+        new = run_from_dict(nest_options(implied), new)
     if settings.keys() & DATA_OPTIONS:
         refuse_seen_test(new, objects, directory)
     rule = (new.update, new.compress, new.rule) != (old.update, old.compress, old.rule) or "update" in asked

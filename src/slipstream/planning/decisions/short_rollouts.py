@@ -25,7 +25,8 @@ def imply_replays(run: Run, stated: Options) -> Options:
         ConfigError: the user has also turned them off.
     """
     given = [name for name in SAMPLER_OPTIONS if name in stated]
-    if not given or vars(run.algo).get("replays") != 0:
+    is_copy = all(f"replay.{name}" in stated for name in vars(run.replay))  # of a configuration: it asks for nothing
+    if not given or is_copy or vars(run.algo).get("replays") != 0:
         return {}
     if "algo.replays" in stated:
         raise ConfigError(f"{given[0]}: {stated[given[0]]} has nothing to sample with algo.replays 0; give 1 or more")
@@ -66,14 +67,14 @@ SHORT_ROLLOUT_DECISIONS = restrict_decisions(
     ),
     Decision(
         "traces of A3C",
-        when=(~GAME, ~IMAGES, ~when_set("algo.hindsight")),
+        when=(~GAME, ~IMAGES),
         sets={"algo.gae_lambda": 0.9},
         reason="n-step returns vary more",
         algorithms=("a3c",),
     ),
     Decision(
         "traces of IMPALA",
-        when=(~GAME, ~IMAGES, ~when_set("algo.hindsight")),
+        when=(~GAME, ~IMAGES),
         sets={"algo.trace_lambda": 0.9},
         reason="n-step returns vary more",
         algorithms=("impala",),
