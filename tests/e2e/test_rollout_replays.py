@@ -31,6 +31,7 @@ CASES: dict[str, dict[str, Any]] = {
     "gossip": {"update": "gossip", "net.core": "lstm", "net.core_size": 16},
     "sync": {"update": "sync"},
     "pixels": {"env": "slipstream/Catch-v0", "net.torso": "biasfree", "algo.optimizer": "muon", "total_steps": 100},
+    "hindsight": {"env": "goal_envs:Reach", "algo.hindsight": 1, "replay.kind": "uniform", "net.core": "lstm"},
     "team": TEAM | {"total_steps": 300},
 }
 
@@ -67,6 +68,10 @@ def test_a_resume_may_turn_replays_on_and_off(tmp_path: Path) -> None:
     assert ss.replay(run.directory).final_checksum == run.state["weights_checksum"]
 
 
-def test_hindsight_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(ss.ConfigError, match=r"algo\.replays: 1 is incompatible with algo\.hindsight"):
-        ss.train("CartPole-v1", run=tmp_path / "run", algorithm="a3c", algo={"replays": 1, "hindsight": 1})
+def test_a_sampler_turns_replays_on_also_in_a_resume(tmp_path: Path) -> None:
+    options = {"algorithm": "a3c", "workers": 1, "backend": "thread", "total_steps": 200, "verdict": False}
+    plain = train(tmp_path / "plain", **options)
+    replayed = train(tmp_path / "replayed", **options, replay={"kind": "prioritized"})
+    assert replayed.summary["updates"] == 2 * plain.summary["updates"]
+    resumed = resume(tmp_path / "plain", total_steps=400, replay={"kind": "prioritized"})
+    assert ss.load(resumed.directory).run.algo.replays == 1

@@ -12,6 +12,7 @@ import pytest
 import slipstream as ss
 from slipstream.envs.core.goals import find_goals
 from slipstream.envs.families.gym import make
+from slipstream.experience.normalizer import Normalizer
 from slipstream.rollout import Rollout
 from slipstream.training.features.hindsight.rollouts import HindsightRollouts
 
@@ -49,12 +50,18 @@ def played() -> tuple[Rollout, Any]:
     return rollout, env
 
 
+def make_relabelling(goals: Any, times: int, scale: float) -> HindsightRollouts:
+    """For a policy without a state, and without normalization."""
+    normalizer = Normalizer((3 * BITS,), obs=False, reward=False, gamma=1.0)
+    return HindsightRollouts(goals, times, scale, normalizer=normalizer, pulled=np.zeros(0), act=pytest.fail)
+
+
 def test_other_goals_are_reached_in_the_same_episode_and_rewards_are_theirs() -> None:
     r, env = played()
     goals = find_goals(env)
     assert goals is not None
     assert r.terminated.any() or r.truncated.any()
-    both = HindsightRollouts(goals, 2, 0.5)(r, np.random.default_rng(3))
+    both = make_relabelling(goals, 2, 0.5)(r, np.random.default_rng(3))
     assert both.obs.shape == (T + 1, 3 * B, 3 * BITS)
     np.testing.assert_array_equal(both.obs[:, :B], r.obs)
     np.testing.assert_array_equal(both.reward[:, :B], r.reward)
@@ -76,7 +83,7 @@ def test_other_goals_are_reached_in_the_same_episode_and_rewards_are_theirs() ->
 
 def test_nothing_is_learned_after_the_goal() -> None:
     r, env = played()
-    both = HindsightRollouts(find_goals(env), 1, 1.0)(r, np.random.default_rng(3))  # type: ignore[arg-type]
+    both = make_relabelling(find_goals(env), 1, 1.0)(r, np.random.default_rng(3))
     for column in range(B, 2 * B):
         for t in np.flatnonzero(both.terminated[:-1, column]):
             assert not both.valid[t + 1, column] or both.starts[t + 1, column]
@@ -120,8 +127,11 @@ def test_bits_are_flipped(algorithm: str, tmp_path: Path) -> None:
     ("env", "options", "said"),
     [
         ("CartPole-v1", {}, "algo.hindsight: 1 is for goal-conditioned environments"),
-        (ENV, {"normalize_rewards": True}, "normalize_rewards: True is incompatible with algo.hindsight"),
-        (ENV, {"net": {"core": "lstm"}}, "net.core: lstm is incompatible with algo.hindsight"),
+        (
+            "goal_envs:Reach",
+            {"hierarchy": {"every": 2}},
+            "subgoals of hierarchy.every 2; give algo.hindsight 0",
+        ),
         (ENV, {"algo": {"hindsight": 1, "normalize_advantages": True}}, "normalize_advantages: True is incompatible"),
     ],
 )
@@ -136,6 +146,13 @@ def test_incompatible_options(env: str, options: dict[str, Any], said: str, tmp_
 def test_sizes_that_cannot_be_are_rejected(env: str, option: str, tmp_path: Path) -> None:
     with pytest.raises(ss.ConfigError, match=f"env_kwargs.{option}: 0 is too small; the minimum is 1"):
         ss.train(env, env_kwargs={option: 0}, run=tmp_path / "r", show="none")
+
+
+def test_the_weights_of_steps_are_copied_with_their_columns() -> None:
+    r, env = played()
+    r.weight = np.random.default_rng(0).random((T, B), np.float32)
+    both = make_relabelling(find_goals(env), 2, 1.0)(r, np.random.default_rng(3))
+    np.testing.assert_array_equal(both.weight, np.tile(r.weight, 3))
 
 
 def test_single_and_batched_goals_get_the_same_reward() -> None:

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import helpers
 import numpy as np
 import pytest
 
-from slipstream.experience.rollout_replay import ALPHA, BETA, COLUMN_AXES, RolloutReplay
+from slipstream.config.options import Replay
+from slipstream.experience.rollout_replay import COLUMN_AXES, RolloutReplay
 from slipstream.rollout import Rollout
 
 T, B = 5, 3
+ALPHA, BETA = 0.6, 0.4
 
 
 def make_rollout(seed: int, errors: list[float] | None = None, columns: int = B) -> Rollout:
@@ -28,7 +32,7 @@ def count_draws(buffer: RolloutReplay, draws: int = 1500) -> np.ndarray:
 
 
 def test_a_sample_holds_whole_trajectories_of_the_latest_rollouts() -> None:
-    buffer = RolloutReplay(2)
+    buffer = RolloutReplay(2, Replay())
     rollouts = [make_rollout(seed) for seed in range(5)]
     for rollout in rollouts:
         buffer.add(rollout)
@@ -46,7 +50,7 @@ def test_a_sample_holds_whole_trajectories_of_the_latest_rollouts() -> None:
 
 
 def test_trajectories_are_sampled_by_error_and_by_age() -> None:
-    buffer = RolloutReplay(4)
+    buffer = RolloutReplay(4, Replay())
     for seed in range(6):
         buffer.add(make_rollout(seed, [1.0, 2.0, 8.0]))
     ages = np.repeat([1, 0, 3, 2], B)
@@ -55,7 +59,7 @@ def test_trajectories_are_sampled_by_error_and_by_age() -> None:
 
 
 def test_importance_weights_undo_a_part_of_the_preference_for_errors() -> None:
-    buffer = RolloutReplay(1)
+    buffer = RolloutReplay(1, Replay())
     buffer.add(make_rollout(0, [1.0, 2.0, 8.0]))
     cells, sampled = buffer.sample(np.random.default_rng(0))
     expected = np.array([1.0, 2.0, 8.0])[cells] ** (-ALPHA * BETA)
@@ -66,7 +70,7 @@ def test_importance_weights_undo_a_part_of_the_preference_for_errors() -> None:
 def test_a_trajectory_without_a_valid_step_or_a_finite_error_is_never_sampled() -> None:
     rollout = make_rollout(0, [1.0, np.nan, 0.0])
     rollout.valid[:, 0] = False
-    buffer = RolloutReplay(3)
+    buffer = RolloutReplay(3, Replay())
     buffer.add(rollout)
     assert count_draws(buffer, 20)[2] == 1
 
@@ -79,10 +83,10 @@ def test_a_priority_is_of_the_largest_and_the_mean_error_of_valid_steps() -> Non
 
 
 def test_a_restored_buffer_samples_the_same_and_one_of_other_shapes_begins_again() -> None:
-    buffer = RolloutReplay(3)
+    buffer = RolloutReplay(3, Replay())
     for seed in range(4):
         buffer.add(make_rollout(seed, [1.0, 2.0, 3.0 + seed]))
-    restored, larger = RolloutReplay(3), RolloutReplay(4)
+    restored, larger = RolloutReplay(3, Replay()), RolloutReplay(4, Replay())
     restored.restore(buffer.save())
     larger.restore(buffer.save())
     assert larger.is_empty
@@ -90,3 +94,34 @@ def test_a_restored_buffer_samples_the_same_and_one_of_other_shapes_begins_again
     assert np.array_equal(own.obs, theirs.obs)
     restored.add(make_rollout(9, columns=2))
     assert np.count_nonzero(restored.priorities) == 2
+
+
+@pytest.mark.parametrize(("options", "exponent"), [(Replay(alpha=1.0, beta=1.0), 1.0), (Replay(kind="uniform"), 0.0)])
+def test_the_options_of_the_sampler_act(options: Replay, exponent: float) -> None:
+    errors = np.array([1.0, 2.0, 8.0])
+    buffer = RolloutReplay(2, options)
+    for seed in range(2):
+        buffer.add(make_rollout(seed, errors.tolist()))
+    expected = np.concatenate([errors / 4, errors]) ** exponent
+    np.testing.assert_allclose(count_draws(buffer), expected / expected.sum(), atol=0.02)
+    cells, sampled = buffer.sample(np.random.default_rng(0))
+    weights = errors[cells % B] ** -exponent
+    np.testing.assert_allclose(sampled.weight[0], weights / weights.mean(), rtol=1e-6)
+
+
+def test_a_sampler_of_the_user_gets_the_cells_in_their_order_and_gives_the_weights(tmp_path: Path) -> None:
+    (tmp_path / "newest.py").write_text(
+        "import numpy as np\n"
+        "from slipstream.experience.replay_buffer.samplers import uniform\n"
+        "class Sampler(uniform.Sampler):\n"
+        "    def put(self, cells, valid):\n"
+        "        self.order = cells[valid]\n"
+        "    def sample(self, count, rng, beta, batches=1):\n"
+        "        return self.order[-count:], np.full(count, 0.5)\n"
+    )
+    buffer = RolloutReplay(3, Replay(kind=str(tmp_path / "newest.py")))
+    for seed in range(5):
+        buffer.add(rollout := make_rollout(seed))
+        sampled = buffer.sample(np.random.default_rng(0))[1]
+        assert np.array_equal(sampled.obs, rollout.obs)
+        assert np.array_equal(sampled.weight, np.full((T, B), 0.5))

@@ -28,6 +28,7 @@ from slipstream.errors import ConfigError
 from slipstream.nets.kernels import library
 from slipstream.planning import portfolio
 from slipstream.planning.completion import complete_run
+from slipstream.planning.decisions.short_rollouts import SAMPLER_OPTIONS
 from slipstream.planning.plan import OptionSource, list_values
 from slipstream.planning.resolver import LAYOUT_OPTIONS, resolve, resolve_again
 
@@ -74,6 +75,9 @@ def test_stating_a_value_of_the_plan_changes_nothing(seed: int) -> None:
     chosen = [name for name in values if plan.origins[name].source is not OptionSource.DEFAULT]
     singles = {*chosen, *rng.sample(sorted(values), 15), "split.threads", "reward_scale", "net.critic", "compress"}
     subset = rng.sample(sorted(set(values) - set(LAYOUT_OPTIONS)), 40)
+    if values.get("algo.replays") == 0:  # these ask for replays: see test_replay_options.py
+        singles -= set(SAMPLER_OPTIONS)
+        subset = [name for name in subset if name not in SAMPLER_OPTIONS]
     for stated in [*([name] for name in sorted(singles)), subset, list(values)]:
         run = complete_run(resolve_again(plan, {name: values[name] for name in stated}).run)
         is_kept_open = expected.exclusive and "exclusive" in stated  # as the manual says of that option

@@ -77,7 +77,7 @@ def test_policy_gradients(name: str, seed: int) -> None:
     if seed % 2:
         rollout.weight = np.abs(floats(np.random.default_rng(seed), *rollout.reward.shape))
     if name == "a3c":
-        options = {"hindsight": 1} if seed == 1 else {"normalize_advantages": seed > 5}
+        options = {"hindsight": 1} if seed in (1, 9) else {"normalize_advantages": seed > 5}
         options["fresh_gradients"] = seed % 3 != 1
         options["replays"] = int(seed > 6)
     hyper = find_algorithm(name).Hyperparameters(entropy=0.1, entropy_schedule="linear", **options)
