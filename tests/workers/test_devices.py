@@ -67,6 +67,7 @@ def test_the_simulation_refuses_what_the_hardware_does(simulated):
         remote + 1
 
 
+HINDSIGHT = {"algorithm": "impala", "algo.hindsight": 1, "algo.rollout_steps": 6, "copies": 2, "net.core": "lstm"}
 CASES = {
     "ppo": ("CartPole-v1", PPO | {"algo.desired_kl": 1e-7}),
     "ppo, magnet": ("Pendulum-v1", PPO | {"algo.magnet": 0.5, "algo.magnet_tau": 0.2, "normalize_observations": True}),
@@ -85,6 +86,7 @@ CASES = {
     "sac": ("Pendulum-v1", SMALL | {"algorithm": "sac", "algo.critics": 3, "algo.chosen": 2}),
     "td3": ("Pendulum-v1", SMALL | {"algorithm": "td3", "algo.weight_decay": 1.0}),
     "tqc": ("Pendulum-v1", SMALL | {"algorithm": "tqc"}),
+    "impala, hindsight": ("goal_envs:Reach", HINDSIGHT),
     "xqc": ("Pendulum-v1", SMALL | {"algorithm": "xqc", "algo.critic_hidden": (16, 16), "algo.epsilon": 1e-5}),
 }
 
