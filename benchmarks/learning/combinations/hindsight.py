@@ -1,7 +1,7 @@
 """A3C with hindsight and without, with networks of the user's; and A3C with `replay.kind` and without.
 
 python -m benchmarks.learning.combinations.hindsight                  # all rows
-python -m benchmarks.learning.combinations.hindsight --tasks replay   # or small, large
+python -m benchmarks.learning.combinations.hindsight --tasks replay   # or small, medium, large
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ MOVES = np.array([(0, 1), (0, -1), (1, 0), (-1, 0)])
 EPISODES = 100  # the last ones of training, over which a figure is the mean
 GRIDS: dict[str, tuple[str, dict[str, Any], int]] = {  # a row's words, the grid's arguments, and the steps
     "small": ("7 x 7, -1 for a step", {"size": 7, "limit": 20, "cost": 1.0, "prize": 0.0}, 30_000),
+    "medium": ("10 x 10, -1 for a step", {"size": 10, "limit": 30, "cost": 1.0, "prize": 0.0}, 30_000),
     "large": ("30 x 30, 1,000 at the goal", {"size": 30, "limit": 60, "cost": 0.0, "prize": 1000.0}, 50_000),
 }
 REPLAY_STEPS = 15_000
