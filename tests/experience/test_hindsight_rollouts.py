@@ -127,11 +127,6 @@ def test_bits_are_flipped(algorithm: str, tmp_path: Path) -> None:
     ("env", "options", "said"),
     [
         ("CartPole-v1", {}, "algo.hindsight: 1 is for goal-conditioned environments"),
-        (
-            "goal_envs:Reach",
-            {"hierarchy": {"every": 2}},
-            "subgoals of hierarchy.every 2; give algo.hindsight 0",
-        ),
         (ENV, {"algo": {"hindsight": 1, "normalize_advantages": True}}, "normalize_advantages: True is incompatible"),
     ],
 )

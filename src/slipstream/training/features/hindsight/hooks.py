@@ -145,11 +145,6 @@ def make_relabelling(run: Run, env: Environment | Description, buffer: ReplayBuf
 
 def find_rollout_goals(run: Run, env: Environment | Description) -> Goals:
     """Find the goals that `algo.hindsight` replaces; raise ConfigError if there are none."""
-    if run.hierarchy.every:
-        raise ConfigError(
-            f"algo.hindsight: {run.algo.hindsight} relabels the goals of one policy, and not the subgoals of "
-            f"hierarchy.every {run.hierarchy.every}; give algo.hindsight 0"
-        )
     goals = find_goals(env)
     if goals is None:
         raise ConfigError(
