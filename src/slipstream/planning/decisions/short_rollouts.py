@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from slipstream.config.run import Run
+from slipstream.errors import ConfigError
 from slipstream.planning.decisions.conditions import (
     BOARD_GAME,
     GAME,
@@ -11,7 +13,25 @@ from slipstream.planning.decisions.conditions import (
     get_step_budget,
     when_set,
 )
-from slipstream.planning.decisions.record import Decision, Formula, restrict_decisions
+from slipstream.planning.decisions.record import Decision, Formula, Options, restrict_decisions
+
+SAMPLER_OPTIONS = ("replay.kind", "replay.alpha", "replay.beta")
+
+
+def imply_replays(run: Run, stated: Options) -> Options:
+    """Turn on the replays of a run that has none, if the user has said how to sample them, even as the default does.
+
+    Raises:
+        ConfigError: the user has also turned them off.
+    """
+    given = [name for name in SAMPLER_OPTIONS if name in stated]
+    is_copy = all(f"replay.{name}" in stated for name in vars(run.replay))  # of a configuration: it asks for nothing
+    if not given or is_copy or vars(run.algo).get("replays") != 0:
+        return {}
+    if "algo.replays" in stated:
+        raise ConfigError(f"{given[0]}: {stated[given[0]]} has nothing to sample with algo.replays 0; give 1 or more")
+    return {"algo.replays": 1}
+
 
 SHORT_ROLLOUT_DECISIONS = restrict_decisions(
     ("a3c", "impala"),
@@ -47,14 +67,14 @@ SHORT_ROLLOUT_DECISIONS = restrict_decisions(
     ),
     Decision(
         "traces of A3C",
-        when=(~GAME, ~IMAGES, ~when_set("algo.hindsight")),
+        when=(~GAME, ~IMAGES),
         sets={"algo.gae_lambda": 0.9},
         reason="n-step returns vary more",
         algorithms=("a3c",),
     ),
     Decision(
         "traces of IMPALA",
-        when=(~GAME, ~IMAGES, ~when_set("algo.hindsight")),
+        when=(~GAME, ~IMAGES),
         sets={"algo.trace_lambda": 0.9},
         reason="n-step returns vary more",
         algorithms=("impala",),
