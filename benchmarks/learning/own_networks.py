@@ -3,7 +3,8 @@
     python -m benchmarks.learning.own_networks [--only memory reach board] [--seeds 0 1 2]
 
 `memory`: convolutions, an LSTM and attention over its past outputs; A3C with eight workers. Chance returns 0.25.
-`reach`: an actor and critics with SAC and HER on FetchReach, beside the built-in ones (extra robotics).
+`reach`: an actor and critics with SAC and HER on FetchReach, beside the built-in ones (extra robotics). Both
+    get standardized observations.
 `board`: a residual Q-network with BatchNorm and a mask on tic-tac-toe, against perfect play (extra openspiel).
 """
 
@@ -116,6 +117,7 @@ def measure_memory(options: dict[str, Any]) -> str:
 
 def measure_reach(options: dict[str, Any]) -> str:
     """Give the success rates of the built-in networks, and of the own ones with twice the steps."""
+    options = options | {"normalize_observations": True}  # as the preset does for the built-in ones
     rates = []
     for network, steps in ((None, REACH_STEPS), ({"actor": Actor, "critic": Critic}, 2 * REACH_STEPS)):
         own = options | {"run": f"{options['run']}-{steps}"}
