@@ -90,6 +90,14 @@ def test_opponents_that_act_at_once_get_a_magnet(facts: Facts, asked: dict[str, 
     assert ("algo.magnet" in derive("ppo", facts, asked).options) == has_magnet
 
 
+@pytest.mark.parametrize("algorithm", ["ppo", "dqn"])
+@pytest.mark.parametrize("facts", [BOARD, THREE])
+def test_an_own_network_loses_only_the_layers(algorithm: str, facts: Facts) -> None:
+    built_in, own = (derive(algorithm, facts, {}, own_torso).options for own_torso in (False, True))
+    assert "net.torso" not in own
+    assert all(name.startswith("net.") for name in built_in | own if built_in.get(name) != own.get(name))
+
+
 def test_stated_layers_get_an_mlp() -> None:
     assert derive("dqn", BOARD, {"net.hidden": [512]}).options["net.torso"] == "mlp"
 

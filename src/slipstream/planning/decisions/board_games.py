@@ -90,14 +90,14 @@ FROM_SCRATCH = restrict_decisions(
     ("ppo", "dqn"),
     Decision(
         "board torso",
-        when=(HAS_BOARD, _when_allowed("net.torso", "board"), ~STATES_MLP),
+        when=(HAS_BOARD, ~OWN_TORSO, _when_allowed("net.torso", "board"), ~STATES_MLP),
         sets={"net.torso": "board", "net.critic": "shared"},
         reason="it is several times as fast as a CNN",
         benchmark=BENCHMARK,
     ),
     Decision(
         "MLP for a board",
-        when=(HAS_BOARD, STATES_MLP),
+        when=(HAS_BOARD, ~OWN_TORSO, STATES_MLP),
         sets={"net.torso": "mlp"},
         reason="only an MLP has these options",
     ),
@@ -180,6 +180,6 @@ FROM_SCRATCH = restrict_decisions(
         benchmark=BENCHMARK,
         algorithms=("dqn",),
     ),
-    when=(HAS_BOARD_DEFAULTS, ~when_set("init"), ~OWN_TORSO, ~TABLES),
+    when=(HAS_BOARD_DEFAULTS, ~when_set("init"), ~TABLES),
 )
 BOARD_GAME_DECISIONS = (OPENINGS, LONG_OPENINGS, *FROM_SCRATCH)
