@@ -129,6 +129,10 @@ def read_mask(self: Any, x: Tensor, action_mask: Tensor) -> Any:
     return self.actor(x), self.critic(x) * action_mask.sum(1, keepdim=True)
 
 
+def penalize_forbidden_logits(self: Any, x: Tensor, action_mask: Tensor) -> Any:
+    return name_outputs(self, x) | {"loss": (self.actor(x) * ~action_mask).square().mean()}
+
+
 DISCRETE, CONTINUOUS, BY_VALUE = make_task(), make_task(numbers=2), make_task(by_value=True)
 IMAGES, CHANNELS_LAST = (make_task(spaces.Box(0, 255, shape, np.uint8)) for shape in ((2, 40, 40), (40, 40, 2)))
 
@@ -230,6 +234,7 @@ def keep_own_state(self: Any, x: Tensor) -> Any:
     [
         (Nameless, make_task(numbers=1), "do not tell the mean from the value"),
         (with_forward(add_loss_in_training), DISCRETE, "computes its loss only in one mode"),
+        (with_forward(penalize_forbidden_logits), DISCRETE, "uses its mask for more than ruling out"),
         (with_forward(read_mask), DISCRETE, "uses its mask for more than ruling out"),
         (with_forward(lambda self, x: {"logit": self.actor(x)}), DISCRETE, "did you mean 'logits'"),
         (with_forward(lambda self, x: {"probs": self.actor(x), "value": self.critic(x)}), DISCRETE, "do not sum to 1"),

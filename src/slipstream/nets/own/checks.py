@@ -15,7 +15,7 @@ from slipstream.nets.buffers import ROLES, STORED, is_persistent, join_names, un
 from slipstream.nets.frozen import set_module_mode
 from slipstream.nets.own import entries
 from slipstream.nets.own.draws import ROWS, draw_observations, draw_state
-from slipstream.nets.own.form import PROBABILITIES, Form, call_module, call_named, make_arguments
+from slipstream.nets.own.form import PROBABILITIES, Form, call_module, call_named, join_state, make_arguments
 from slipstream.nets.own.parameters import read_logits
 from slipstream.nets.own.probe import describe_error
 from slipstream.nets.own.sampling import catch_samples
@@ -152,7 +152,10 @@ def check_mask(module: nn.Module, form: Form, task: Task) -> str:
             if not task.by_value:
                 parts = torch.split(numbers.masked_fill(~mask, -torch.inf), list(task.head.sizes), 1)
                 numbers = torch.cat([part.softmax(1) for part in parts], 1)
-            results.append([numbers[mask], *([] if form.value is None else [outputs[form.value]])])
+            others = [outputs[place] for place in (form.value, form.loss) if place is not None]
+            if form.state_size:
+                others.append(join_state(form, outputs))
+            results.append([numbers[mask], *others])
     if all(map(are_close, *results)):
         return ""
     return (
