@@ -26,7 +26,7 @@ from slipstream.envs.core import registrations
 from slipstream.envs.families.board_games.programs import PROGRAMS, is_program
 from slipstream.errors import ConfigError, abbreviate_value, nearest
 from slipstream.nets import policy_file
-from slipstream.policies.loading import load
+from slipstream.policies.loading import load, load_beside_run
 from slipstream.policies.policy import Policy
 from slipstream.store.delivery import read_stored_policy
 
@@ -143,7 +143,7 @@ def check_base_of_policy(option: str, path: Path, base: object, objects: UserObj
         name = read_stored_policy(path).state["config"].get("base")
     if not name:
         return objects
-    policy = load(path, torso=objects.torso, base=base)
+    policy = load_beside_run(path, objects, base, check_base=True)
     if not policy.needs_base:
         return objects
     if policy.objects.base is None and not is_controller(policy.run.base):

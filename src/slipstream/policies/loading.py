@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -13,7 +13,7 @@ import numpy as np
 
 from slipstream.assembly import store_contents
 from slipstream.assembly.environment import find_spare_index
-from slipstream.assembly.network_source import choose_own_code
+from slipstream.assembly.network_source import NetworkSource, choose_own_code
 from slipstream.assembly.policy_contents import BEHIND_VEC_NORMALIZE, restore_run
 from slipstream.assembly.stored_program import restore_program
 from slipstream.assembly.user_objects import drop_foreign_arguments, load_user_objects, override_env_kwargs
@@ -93,6 +93,14 @@ def _check_controller(policy: Policy) -> None:
     except ConfigError:
         restore_program(policy.run, policy.objects)
         policy.kind.check_controller(policy.objects, policy.description, policy.usage)
+
+
+def load_beside_run(path: str | os.PathLike[str], objects: UserObjects, base: object, check_base: bool) -> Policy:
+    """Load a teacher or an opponent. It has the run's network only if its own cannot be imported."""
+    if isinstance(objects.torso, NetworkSource):
+        with suppress(ConfigError):
+            return load(path, base=base, check_base=check_base)
+    return load(path, torso=objects.torso, base=base, check_base=check_base)
 
 
 def read_policy(

@@ -27,7 +27,7 @@ from slipstream.experience.logs.observation_check import check_observations
 from slipstream.experience.logs.steps import is_table, read_steps
 from slipstream.experience.replay_buffer import demonstrations
 from slipstream.policies.as_controller import PolicyAsController
-from slipstream.policies.loading import load
+from slipstream.policies.loading import load_beside_run
 from slipstream.rollout import Array
 from slipstream.system.process_state import make_thread_initializer
 from slipstream.verdict.episode import list_returns
@@ -41,7 +41,7 @@ MAX_SIMULATORS = 16
 def get_controller(run: Run, objects: UserObjects) -> Controller:
     """Return the controller that `init` names; raises ConfigError if only another program has it."""
     if run.clones_policy:
-        return PolicyAsController(load(run.init, torso=objects.torso, base=objects.base, check_base=False))
+        return PolicyAsController(load_beside_run(run.init, objects, objects.base, check_base=False))
     if objects.controller is None and not is_controller(run.init):
         raise ConfigError(f"init: the controller {run.init} cannot be imported here; give it as init= in Python")
     return objects.controller or run.init
