@@ -263,7 +263,9 @@ def get_description(run: Run, objects: UserObjects) -> Description:
     """Return the run's stored description, or else open an environment briefly to describe it."""
     if objects.description is not None:
         return describe(objects.description)
-    with closing(make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 0))) as env:
+    seeds = derive_seeds(run, Role.EVALUATION, 0)
+    changes_spaces = any(feature.changes_spaces() for feature in list_features(run))  # only in training
+    with closing(make_environment(run, objects, 1, seeds, training=changes_spaces)) as env:
         return describe(env)
 
 

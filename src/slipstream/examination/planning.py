@@ -178,7 +178,7 @@ def _note_recurrent_q_network(request: Request, access: Access, objects: UserObj
     run = replace(draft_run(request, access), network=objects.torso.name)
     if not (run.has_replay and run.traits.by_value):
         return request
-    run = replace(run, normalize_observations=bool(request.stated.get("normalize_observations")), base="")
+    run = replace(run, normalize_observations=bool(request.stated.get("normalize_observations")))
     with suppress(ConfigError):  # the run's own examination reports it
         form = get_findings(run, objects, get_description(run, objects))["form"]
         if form["state"] or form["declared"]:
