@@ -142,6 +142,8 @@ def _check_intent(intent: Json, plan: Plan, actions: str) -> None:
         raise ConfigError(f"{defining} is fixed")
     if "residual.form" in intent and (bounds := {"residual.limit", "residual.noise"} & plan.request.stated.keys()):
         raise ConfigError(f"it could not keep to {min(bounds)}")
+    if "residual.form" in intent and plan.run.network:
+        raise ConfigError("your network would get other inputs, and need other outputs")
     if find_foreign_options(plan.run.algorithm, {defining: None}):
         raise ConfigError(f"{plan.run.algorithm} has no {defining}")
     if intent.get("residual.form") == "input" and facts and facts.base and not any(facts.base.observation_units):

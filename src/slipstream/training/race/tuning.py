@@ -34,6 +34,7 @@ OF_NETWORKS = (  # the user's options that are only for the race
     *NEED_GRADIENTS,
     "algo",
     "net.",
+    "network_kwargs",
     "residual.",
     "normalize_",
     "unit_invariant",
