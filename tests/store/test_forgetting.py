@@ -9,6 +9,7 @@ from typing import Any
 
 import gymnasium as gym
 import numpy as np
+import own_networks as own
 import pytest
 from plants import Valve
 from table_envs import Heaters, Neighbours, Offers
@@ -59,6 +60,8 @@ def test_the_scale_of_a_rare_event_stays_while_it_is_absent() -> None:
         (Valve, {"kernels": False}),
         (Valve, {"net": {"core": "lstm"}}),
         (Valve, {"net": {"critic": "shared"}}),
+        (Valve, {"network": own.WithNormal, "normalize_observations": True}),
+        (Valve, {"network": own.WithCell, "normalize_observations": True, "kernels": False}),
         (Offers, {"net": {"row_hidden": [8, 8]}}),
         (Heaters, {}),
     ],
@@ -71,7 +74,7 @@ def test_a_change_of_the_statistics_leaves_the_outputs(env: Callable[[], gym.Env
         policy = PolicyCopy(run, objects, batch, learns=False)
         _, mask = batch.reset()
         obs = batch.step(sample_random_actions(batch.head, 50, rng, mask)).obs
-        forgetting = plan_forgetting(run, objects, describe(batch), policy.pieces)
+        forgetting = plan_forgetting(run, objects, describe(batch), policy.flat)
     policy.flat.weights[:] = rng.normal(0, 0.2, len(policy.flat.weights))
     act, value = policy.flat.make_acting_functions()
 

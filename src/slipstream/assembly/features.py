@@ -21,6 +21,7 @@ from slipstream.experience.normalizer import Normalizer, Normalizers
 from slipstream.experience.replay_buffer.buffer import ReplayBuffer
 from slipstream.experience.replay_buffer.transforms import Transform
 from slipstream.exploration.action_noise import ActionNoise
+from slipstream.nets.parameter_roles import ParameterRoles
 from slipstream.nets.pieces import Piece
 from slipstream.planning import features
 from slipstream.planning.decisions.procedures import Procedure
@@ -44,6 +45,8 @@ class Setup:
     messages: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     has_state: bool = False  # the network is recurrent
+    roles: ParameterRoles = field(default_factory=ParameterRoles)
+    has_set_noise: bool = False  # a feature has applied `net.log_std` to the deviations of the user's network
 
 
 class LearningPolicy(Protocol):

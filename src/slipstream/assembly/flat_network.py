@@ -11,6 +11,7 @@ from slipstream.config.run import Run
 from slipstream.nets.kernels.actor_critic import CompiledActorCritic
 from slipstream.nets.kernels.policy import CompiledPolicy
 from slipstream.nets.numpy_network import NumpyNetwork
+from slipstream.nets.parameter_roles import OWN_ROLES, ParameterRoles, name_roles
 from slipstream.nets.pieces import Piece
 from slipstream.rollout import Array, Forward
 
@@ -31,6 +32,14 @@ class FlatNetwork:
     gradient: Array
     pieces: list[Piece]
     run: Run
+
+    def name_roles(self) -> ParameterRoles:
+        """Say what the parameters are for."""
+        parts: dict[str, object] = {"": self.network}
+        if not isinstance(self.network, TorchFree):
+            parts |= {f"{path}.": part for path, part in self.network.named_modules() if path}
+        own = {prefix: vars(part)[OWN_ROLES] for prefix, part in parts.items() if OWN_ROLES in vars(part)}
+        return name_roles(self.pieces, own)
 
     def make_acting_functions(self) -> tuple[Forward, Forward]:
         """The functions for the distribution parameters and for the values of one step."""

@@ -5,17 +5,19 @@ from __future__ import annotations
 from dataclasses import replace
 
 from slipstream.assembly.compute_path import get_torso_name
+from slipstream.assembly.flat_network import FlatNetwork
 from slipstream.assembly.normalization import make_normalizer
 from slipstream.assembly.tables import locate_network_tables
 from slipstream.config.run import Run, UserObjects
 from slipstream.envs.description import Description
 from slipstream.errors import ConfigError
+from slipstream.nets.own.task import PREFIX
 from slipstream.nets.pieces import Piece
-from slipstream.nets.torsos.kind import Inputs, list_torsos
+from slipstream.nets.torsos.kind import InputLayer, Inputs, list_torsos
 from slipstream.store.forgetting import Forgetting, Reader
 
 
-def plan_forgetting(run: Run, objects: UserObjects, env: Description, pieces: list[Piece]) -> Forgetting | None:
+def plan_forgetting(run: Run, objects: UserObjects, env: Description, flat: FlatNetwork) -> Forgetting | None:
     """Return `Layout.forgetting`, even under an update rule that cannot use it: a later segment may have another.
 
     Raises:
@@ -23,14 +25,21 @@ def plan_forgetting(run: Run, objects: UserObjects, env: Description, pieces: li
     """
     if env.team is not None and run.forgets:
         raise ConfigError(f"normalize_horizon: {run.normalize_horizon} is for a single agent; use 0 for {run.env}")
-    by_name = {piece.name: piece for piece in pieces}
-    if not run.normalize_horizon or env.team is not None or "v.weight" not in by_name:
+    if not run.normalize_horizon or env.team is not None:
         return None
+    roles = flat.name_roles()
+    if not roles.value.is_linear:
+        return None
+    pieces = {piece.name: piece for piece in flat.pieces}
     normalizer = make_normalizer(run, env)
-    readers: list[Reader] = []
-    if normalizer.obs and objects.torso is None and not run.net.frozen:
-        readers = _locate_readers(run, env, by_name)
-    value = [by_name[name] for name in ("v.weight", "v.bias") if not run.net.freezes(name)]
+    layers: list[InputLayer] = []
+    if normalizer.obs and not run.net.frozen:
+        if run.network:
+            layers = [InputLayer(each.weights[0], each.biases[0], 0, env.shape[0]) for each in roles.inputs]
+        elif objects.torso is None:
+            layers = _list_built_in_input_layers(run, env, pieces)
+    readers = [_locate_reader(layer, pieces) for layer in layers]
+    value = [pieces[name] for name in roles.value.names if not run.net.freezes(name.removeprefix(PREFIX))]
     return Forgetting(
         horizon=run.normalize_horizon,
         observations=normalizer.obs_size,
@@ -40,7 +49,7 @@ def plan_forgetting(run: Run, objects: UserObjects, env: Description, pieces: li
     )
 
 
-def _locate_readers(run: Run, env: Description, pieces: dict[str, Piece]) -> list[Reader]:
+def _list_built_in_input_layers(run: Run, env: Description, pieces: dict[str, Piece]) -> list[InputLayer]:
     kind = list_torsos().get(get_torso_name(run, env))
     if kind is None:
         return []
@@ -50,11 +59,10 @@ def _locate_readers(run: Run, env: Description, pieces: dict[str, Piece]) -> lis
         torsos.append(kind.list_input_layers("value_torso", inputs, replace(run.net, hidden=run.net.critic_widths)))
     if not all(torsos) or not run.net.critic_widths:
         return []
-    readers = []
-    for layers in torsos:
-        for layer in layers:
-            weight = pieces[layer.weight]
-            outputs, width = weight.shape
-            bias = pieces[layer.bias]
-            readers.append(Reader(weight.offset, bias.offset, outputs, width, layer.first, layer.features))
-    return readers
+    return [layer for layers in torsos for layer in layers]
+
+
+def _locate_reader(layer: InputLayer, pieces: dict[str, Piece]) -> Reader:
+    weight = pieces[layer.weight]
+    outputs, width = weight.shape
+    return Reader(weight.offset, pieces[layer.bias].offset, outputs, width, layer.first, layer.features)

@@ -11,29 +11,24 @@ from slipstream.envs.description import Description
 from slipstream.nets.pieces import Piece
 from slipstream.store.muon import HiddenMatrix
 
-HIDDEN_PARTS = {"torso", "value_torso", "encoder", "core"}
-OFFSETS = ("bias", "embed", "background", "distance")  # in the names of tables that are added, and map nothing
 WIDE_WITHOUT_NORM = ("nature", "nips", "a3c")
 OF_CRITICS = "weights"  # their layers are `[critics, inputs, outputs]`
 
 
 def list_hidden_matrices(run: Run, flat: FlatNetwork) -> tuple[HiddenMatrix, ...]:
-    """Return `Layout.matrices`. A convolution has a row for each output channel."""
+    """Return `Layout.matrices`."""
     if run.algo.optimizer != "muon":
         return ()
     names = {piece.name for piece in flat.pieces}
+    hidden = flat.name_roles().hidden
     left_out = _list_unsuited_parameters(flat.network)
     matrices = []
     for piece in flat.pieces:
-        *path, leaf = piece.name.split(".")
-        if len(piece.shape) < 2 or "novelty" in path or run.net.freezes(piece.name) or piece.name in left_out:
+        if run.net.freezes(piece.name) or piece.name in left_out:
             continue
-        if run.network:  # the names are the user's, and a head has the width of the outputs
-            if not {1, vars(flat.network)["head"].outputs} & {*piece.shape[:2]}:
-                matrices.append(HiddenMatrix(piece.offset, piece.shape[0], math.prod(piece.shape[1:])))
-        elif HIDDEN_PARTS.intersection(path) and not any(word in leaf for word in OFFSETS):
-            matrices.append(HiddenMatrix(piece.offset, piece.shape[0], math.prod(piece.shape[1:])))
-        elif path[-1:] == [OF_CRITICS] and len(piece.shape) == 3 and _name_next_layer(piece) in names:
+        if rows := hidden.get(piece.name):
+            matrices.append(HiddenMatrix(piece.offset, rows, math.prod(piece.shape) // rows))
+        elif _is_hidden_in_critics(piece, names):
             _, rows, columns = piece.shape
             matrices += [HiddenMatrix(first, rows, columns) for first in range(piece.offset, piece.end, rows * columns)]
     return tuple(matrix for matrix in matrices if min(matrix.rows, matrix.columns) > 1)
@@ -65,6 +60,9 @@ def _list_unsuited_parameters(network: AnyNetwork) -> set[str]:
     return names
 
 
-def _name_next_layer(piece: Piece) -> str:
+def _is_hidden_in_critics(piece: Piece, names: set[str]) -> bool:
+    """Tell whether this is a layer of the built-in critics, and another one follows."""
     layers, _, index = piece.name.rpartition(".")
-    return f"{layers}.{int(index) + 1}" if index.isdecimal() else ""
+    if layers.rpartition(".")[2] != OF_CRITICS or len(piece.shape) != 3 or not index.isdecimal():
+        return False
+    return f"{layers}.{int(index) + 1}" in names

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, cast
@@ -24,11 +25,13 @@ from slipstream.nets.kernels.library import Library
 from slipstream.nets.own.compiled import TracedPolicy
 from slipstream.nets.own.plan import Plan
 from slipstream.nets.own.task import Task
+from slipstream.nets.parameter_roles import OWN_ROLES, ParameterRoles
 from slipstream.rollout import Array, Environment
 
 if TYPE_CHECKING:
     from torch import nn
 
+    from slipstream.nets.own.roles import Probe
     from slipstream.nets.policy import Policy
 
 SIGNATURE_TOLERANCE = 0.01
@@ -50,6 +53,11 @@ def describe_task(run: Run, env: Description) -> Task:
     )
     if not is_plain:
         raise ConfigError(f"network: with {run.algorithm} it cannot have the actions {format_one_line(actions)}")
+    correction = ""
+    if env.plant is not None:
+        correction = "input" if env.shape == env.plant.shape else "output"
+    if correction and isinstance(actions, spaces.Box):  # its true range may be far too small for a learning rate
+        actions = spaces.Box(-1, 1, actions.shape)
     middle, stretch = np.zeros(0), np.ones(0)
     if isinstance(actions, spaces.Box) and not group.head.choices:
         is_bounded = find_bounded_components(actions).ravel()
@@ -73,6 +81,7 @@ def describe_task(run: Run, env: Description) -> Task:
         middle=middle.astype(np.float32),
         stretch=stretch.astype(np.float32),
         images=tuple(name for name, leaf in entries.items() if is_image(leaf)),
+        correction=correction,
     )
 
 
@@ -123,13 +132,37 @@ def get_findings(run: Run, objects: UserObjects, env: Description) -> Json:
 
         task = _describe_call(run, source, env)
         make = partial(_make_module, run, objects, task)
-        with use_float32(), torch.random.fork_rng(devices=[]):  # dropout draws from the program's generator
+        with use_float32(), torch.random.fork_rng(devices=[]), _explain_correction(task):  # dropout draws
             if isinstance(source, PairSource) and critics is not None:
                 findings = examine_pair(make, task, critics, {role: source.sources[role].title for role in ROLES})
             else:
                 findings = examine_module(partial(make, ""), task, source.title, library.get_library())
+        if task.correction:
+            findings["description"] += f". {_describe_correction(task)}"
         source.findings = findings | {"key": key}
     return source.findings
+
+
+def _describe_correction(task: Task) -> str:
+    """Say how `base` changes what the network gets and returns."""
+    if task.correction == "input":
+        return "With residual.form input it returns a shift from -1 to 1 of each number that the controller observes"
+    place = "the last entry (base_action)" if isinstance(task.observation_space, spaces.Dict) else "the last features"
+    inputs = f"With base it also gets the controller's action, as {place}"
+    if task.is_continuous:
+        return f"{inputs}, and returns a correction from -1 to 1"
+    return f"{inputs} (one-hot), and has one more action, the first, which follows the controller"
+
+
+@contextmanager
+def _explain_correction(task: Task) -> Iterator[None]:
+    """A network that suits the plain environment has the wrong sizes for a correction."""
+    try:
+        yield
+    except ConfigError as error:
+        if not task.correction:
+            raise
+        raise ConfigError(f"{error}\n{_describe_correction(task)}") from error
 
 
 def check_trainable(run: Run, objects: UserObjects, findings: Json, has_ratio: bool) -> None:
@@ -178,7 +211,19 @@ def build_own_module(run: Run, objects: UserObjects, env: Description) -> Policy
         policy = OwnPolicy(module, task, form, run.net, has_kernels=run.kernels and library.get_library() is not None)
     freeze_parameters(policy.get_submodule("network"), run.net.frozen)
     policy.set_training_mode(False)
+    vars(policy)[OWN_ROLES] = ParameterRoles.from_dict(findings["parameters"])
     return policy
+
+
+def make_probe(run: Run, objects: UserObjects, env: Description, weights: Array) -> Probe:
+    """Make a probe of the user's network with a copy of these weights."""
+    from slipstream.nets.own.policy import OwnPolicy
+    from slipstream.nets.own.roles import Probe
+    from slipstream.nets.policy import flatten
+
+    policy = build_own_module(run, objects, env)
+    flatten(policy)[0][:] = weights
+    return Probe(cast(OwnPolicy, policy))
 
 
 def _add_critics(run: Run, objects: UserObjects, actor: nn.Module, task: Task, findings: Json) -> Policy:
@@ -211,5 +256,8 @@ def _make_initial_weights(run: Run, objects: UserObjects, env: Description) -> A
 
 def make_traced_network(kernels: Library, run: Run, objects: UserObjects, env: Description) -> TracedPolicy:
     """Make the twin of a module that the kernels cover; its weights are 0."""
-    plan = Plan.from_dict(get_findings(run, objects, env)["plan"])
-    return TracedPolicy(kernels, plan, describe_task(run, env), partial(_make_initial_weights, run, objects, env))
+    findings = get_findings(run, objects, env)
+    make_weights = partial(_make_initial_weights, run, objects, env)
+    network = TracedPolicy(kernels, Plan.from_dict(findings["plan"]), describe_task(run, env), make_weights)
+    vars(network)[OWN_ROLES] = ParameterRoles.from_dict(findings["parameters"])
+    return network

@@ -71,6 +71,7 @@ def plan_store(
         builder.check_environment(env)
         traits = policy.initialize(flat, env, own_torso=objects.torso is not None or "." in run.net.torso)
         setup = Setup(objects, directory, env, flat.pieces, flat.weights, has_state=flat.network.state_size > 0)
+        setup.roles = flat.name_roles()
         if isinstance(env, agents.Agents):
             setup.warnings += env.warnings
         is_new = directory is not None and not (directory / source.FILE).exists()
@@ -80,7 +81,7 @@ def plan_store(
             feature.set_up(setup)
         if run.replay.demonstrations:
             _keep_demonstrations(run, setup)
-        forgetting = plan_forgetting(run, objects, description.describe(env), flat.pieces)
+        forgetting = plan_forgetting(run, objects, description.describe(env), flat)
         parts = _describe_parts(run, setup, flat.network, traits)
         parts.noise = [piece.name for piece in flat.list_changing_buffers()[1]]
         layout = builder.plan_layout(env, flat, traits, parts)
@@ -202,8 +203,7 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
         parts.network = get_findings(run, setup.objects, described)
         check_trainable(run, setup.objects, parts.network, has_probability_ratio(run))
         parts.warnings += parts.network["warnings"]
-        if not any(piece.name == "log_std" for piece in setup.pieces) and run.net.log_std and env.head.deviations:
-            parts.unused["net.log_std"] = "net.log_std changes nothing, as your network has its own standard deviation"
+        parts.unused |= _list_options_without_layers(run, setup)
     if run.device != "cpu":
         parts.path += f"; torch learns on {run.device}"
     if isinstance(env, agents.Agents):
@@ -211,6 +211,22 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
         for number, group in enumerate(env.parts):
             parts.networks[group.name] = [env.names[agent] for agent in np.flatnonzero(env.network == number)]
     return parts
+
+
+def _list_options_without_layers(run: Run, setup: Setup) -> dict[str, str]:
+    """Say which options find nothing to act on in the user's network."""
+    unused = {}
+    has_noise = "log_std" in setup.roles.spread.biases or (setup.has_set_noise and setup.roles.spread.biases)
+    if run.net.log_std and setup.env.head.deviations and not has_noise:
+        unused["net.log_std"] = "net.log_std changes nothing, as your network has its own standard deviation"
+    if run.relative_noise and setup.env.head.deviations and not setup.roles.spread.biases:
+        unused["relative_noise"] = "relative_noise changes nothing, as your network has a constant standard deviation"
+    if run.forgets and not setup.roles.value.is_linear:
+        unused["normalize_horizon"] = (
+            f"normalize_horizon: {run.normalize_horizon} changes nothing, as the value of your network does not end "
+            "with a linear layer of its own"
+        )
+    return unused
 
 
 def _may_be_real(run: Run, objects: UserObjects) -> bool:

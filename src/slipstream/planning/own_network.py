@@ -46,6 +46,8 @@ def check_own_network(run: Run) -> None:
     """Raise ConfigError for an option that would add to the user's network, or change its inputs."""
     traits = run.traits
     is_pair = run.network.startswith(PAIR)
+    if run.only_tunes:
+        raise ConfigError("network: tune alone trains none; with a time_budget it corrects the tuned controller")
     if not traits.has_loss or (traits.critics and traits.critics(run.algo).support):
         raise ConfigError(
             f"network: it is for a3c, a2c, ppo, impala, appo, dqn, nstep_q, sac, td3 and tqc, not for {run.algorithm!r}"
@@ -63,7 +65,7 @@ def check_own_network(run: Run) -> None:
         )
     conflicts = {f"net.{name}": getattr(run.net, name) != getattr(Net, name) for name in ARCHITECTURE}
     conflicts |= {f"algo.{name}": bool(vars(run.algo)[name]) for name in _list_added_layers(run)}
-    conflicts |= {name: bool(getattr(run, name)) for name in ("base", "compile", "cloning_steps", "teacher")}
+    conflicts["compile"] = bool(run.compile)
     conflicts |= {"explore": run.explore in ADDED_NETWORKS, "hierarchy.every": bool(run.hierarchy.every)}
     for name, is_set in conflicts.items():
         if is_set:

@@ -27,6 +27,7 @@ from slipstream.nets.own.keras_model import KerasModule
 from slipstream.nets.own.plan import Plan
 from slipstream.nets.own.policy import OwnPolicy
 from slipstream.nets.own.probe import describe_input, find_form, refuse_form
+from slipstream.nets.own.roles import find_parameter_roles
 from slipstream.nets.own.signature import compute_signature
 from slipstream.nets.own.task import Task
 from slipstream.nets.own.training_checks import (
@@ -131,9 +132,9 @@ def settle_form(module: nn.Module, task: Task, name: str) -> tuple[Form, Roles]:
 def examine_module(make: Callable[[int], nn.Module], task: Task, name: str, library: Library | None) -> Json:
     """Return the findings about the module that `make` constructs from a seed.
 
-    They are its `form` and the `roles` of its buffers; its `plan`, or what is `uncovered` by the kernels; a `signature`
-    of some outputs, which changes with what it computes; a `problem` and the `untrained` parameters, which rule out
-    training; and a `description` and `warnings` for the user.
+    They are its `form` with the `roles` of its buffers and those of its `parameters`; its `plan`, or what is
+    `uncovered` by the kernels; a `signature` of some outputs, which changes with what it computes; a `problem` and the
+    `untrained` parameters, which rule out training; and a `description` and `warnings` for the user.
 
     Raises:
         ConfigError: see `settle_form`.
@@ -160,6 +161,7 @@ def examine_module(make: Callable[[int], nn.Module], task: Task, name: str, libr
     except USER_ERRORS as error:
         raise ConfigError(f"network: {name} has no gradient ({type(error).__name__}: {error})") from error
     findings["untrained"] = list_untrained_parameters(module, comparison.compute_trained_outputs)
+    findings["parameters"] = asdict(find_parameter_roles(policy))
     findings["signature"] = compute_signature(module, form, task)
     findings["description"] = describe_form(form, task, name) + _describe_additions(policy, roles)
     try:
@@ -232,7 +234,7 @@ def describe_form(form: Form, task: Task, name: str) -> str:
     units = "; its actions are in the environment's units" if task.is_continuous else ""
     if task.has_critics and form.meaning != ACTIONS:
         units = f"; {'these are' if form.meaning == UNIT_ACTIONS else 'their tanh is'} stretched to the bounds"
-    if form.is_any_distribution:
+    if form.is_any_distribution or task.correction:
         units = ""
     return f"{text}, and returns {', '.join(outputs[place] for place in places)}{units}"
 

@@ -24,6 +24,7 @@ from slipstream.rollout import Array
 
 EDGE = 1 - 1e-6  # of a raw action, as a bounded distribution has no density at its bounds
 CACHES = {"_inv": None, "_cached_x_y": (None, None)}  # of a transform
+HEAVY_TAILS = (torch.distributions.Cauchy, torch.distributions.StudentT)
 
 
 def _map_tensors(thing: Any, function: Callable[[Tensor], Tensor], rows: int | None = None) -> Any:
@@ -61,7 +62,19 @@ def compute_centre(distribution: Any) -> Tensor:
         for transform in inner.transforms:
             centre = transform(centre)
         return centre
-    return inner.mode if isinstance(inner, torch.distributions.Cauchy | torch.distributions.StudentT) else inner.mean  # type: ignore[no-any-return]
+    return inner.mode if isinstance(inner, HEAVY_TAILS) else inner.mean  # type: ignore[no-any-return]
+
+
+def compute_spread(distribution: Any) -> Tensor:
+    """Return the standard deviation, or the scale where there is none; a transform stretches it as at the centre."""
+    inner = unwrap_distribution(distribution)
+    if isinstance(inner, TransformedDistribution):
+        centre, spread = compute_centre(inner.base_dist), compute_spread(inner.base_dist)
+        for transform in inner.transforms:
+            before, centre = centre, transform(centre)
+            spread = spread * transform.log_abs_det_jacobian(before, centre).exp()
+        return spread
+    return inner.scale if isinstance(inner, HEAVY_TAILS) else inner.stddev  # type: ignore[no-any-return]
 
 
 def _find_bounds(constraint: Any) -> tuple[float, float] | None:
@@ -102,6 +115,10 @@ class Family:
         tensors = zip(_list_tensors(distribution), self.shapes, strict=True)
         parts = [tensor.float().reshape(-1, math.prod(shape)).expand(rows, -1) for tensor, shape in tensors]
         return torch.cat([self._make_raw(compute_centre(distribution)), *parts], 1)
+
+    def compute_log_std(self, params: Tensor) -> Tensor:
+        """Return the log standard deviations `[rows, width]` of the raw actions."""
+        return (compute_spread(self._unpack(params)).reshape(-1, self.width) / self.stretch).log()
 
     def _unpack(self, params: Tensor) -> Any:
         rows = params.reshape(-1, params.shape[-1])[:, self.width :]

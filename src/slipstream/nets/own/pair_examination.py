@@ -21,9 +21,11 @@ from slipstream.nets.own.draws import ROWS, draw_observations, draw_weights
 from slipstream.nets.own.examination import describe_form, settle_form
 from slipstream.nets.own.form import ACTIONS, UNIT_ACTIONS, Form
 from slipstream.nets.own.probe import describe_error, describe_input, refuse_form
+from slipstream.nets.own.roles import find_parameter_roles
 from slipstream.nets.own.signature import compute_signature, draw_stored_tensors
 from slipstream.nets.own.task import Task
 from slipstream.nets.own.training_checks import find_outside_weights, list_untrained_parameters
+from slipstream.nets.parameter_roles import ParameterRoles
 
 SATURATING_FACTOR = 30.0
 REACHED = 0.9  # of a bound, by an actor that is saturated
@@ -71,6 +73,7 @@ def examine_pair(make: Callable[[str, int], nn.Module], task: Task, critics: Cri
         "warnings": [],
         "form": asdict(form),
         "roles": asdict(roles),
+        "parameters": asdict(_find_roles_of_twins(policy, critics.count // twins)),
         "critic": {"layout": layout, "twins": twins, "roles": asdict(critic_roles)},
         "problem": problem or find_outside_weights(critic, compute_q_values, lambda: make("critic", 1)),
         "untrained": list_untrained_parameters(network, compute_all),
@@ -83,6 +86,15 @@ def examine_pair(make: Callable[[str, int], nn.Module], task: Task, critics: Cri
         draw_stored_tensors(critic, is_positive=True)
         of_critic = compute_q_values(critic).nan_to_num()[:, 0].tolist()
     return findings | {"signature": compute_signature(actor, form, task) + of_critic}
+
+
+def _find_roles_of_twins(policy: OwnActorCritic, count: int) -> ParameterRoles:
+    """The policy has only the first of `count` critics."""
+    roles = find_parameter_roles(policy)
+    hidden: dict[str, int] = {}
+    for number in range(count):
+        hidden |= {name.replace(".critics.0.", f".critics.{number}.", 1): rows for name, rows in roles.hidden.items()}
+    return replace(roles, hidden=hidden)
 
 
 def _find_units(actor: nn.Module, form: Form, task: Task, name: str) -> str:

@@ -25,6 +25,7 @@ class Task:
         middle, stretch: a continuous action in the environment's units is middle + stretch * raw.
         forward: the option of that name, which takes the module and its inputs.
         images: the entries of a Dict whose bytes the encoder has divided by 255.
+        correction: the `residual.form` in which the actions correct a controller, if they do.
     """
 
     observation_space: spaces.Space[object]
@@ -38,6 +39,7 @@ class Task:
     stretch: Array
     forward: Callable[..., Any] | None = None
     images: tuple[str, ...] = ()
+    correction: str = ""
 
     @property
     def has_critics(self) -> bool:
@@ -62,4 +64,4 @@ class Task:
     @property
     def key(self) -> str:
         """All on which the findings about a network depend."""
-        return repr((self.shape, self.has_bytes, self.is_normalized, self.head, self.by_value))
+        return repr((self.shape, self.has_bytes, self.is_normalized, self.head, self.by_value, self.correction))

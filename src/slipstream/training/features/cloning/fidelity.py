@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from slipstream.assembly.remedies import doubt_network, list_remedies, offer_memory
+from slipstream.assembly.remedies import Remedy, doubt_network, list_remedies, offer_memory
 from slipstream.config.run import Run
 from slipstream.envs.description import Description
 from slipstream.nets.distributions import Head
@@ -62,6 +62,13 @@ def describe_poor_clone(run: Run, env: Description, missed: list[str]) -> str:
     """Word the warning, with the likely causes."""
     remedies = doubt_network(run, env)
     remedies += offer_memory(run, "its teacher has a state, such as an integral, which the observation lacks")
+    if run.network and not (run.normalize_observations or env.dtype == np.uint8):
+        options = {"normalize_observations": True}
+        remedies.append(Remedy("your network gets raw observations", "--normalize-observations", options))
     width = "net.row_hidden" if run.net.has_tables else "net.hidden"
-    causes = [*list_remedies(run, env, remedies), f"a complex rule needs a larger {width}"]
+    causes = list_remedies(run, env, remedies)
+    if run.network:
+        width = "network"
+        causes.append("a teacher with a state, such as an integral, needs a recurrent network")
+    causes.append(f"a complex rule needs a larger {width}")
     return f"the clone is poor: {'; '.join(missed)}. Likely causes: {'; '.join(causes)}"

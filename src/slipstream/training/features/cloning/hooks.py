@@ -98,6 +98,7 @@ class Hooks(Feature):
         return [_write_clone]
 
     def set_up(self, setup: Setup) -> None:
+        setup.has_set_noise = True
         labels = "behaviour cloning"
         if steps := source.read(self.run.init, setup.directory).steps:
             labels = f"{steps:,} steps of DAgger"

@@ -13,17 +13,17 @@ import torch
 from slipstream.assembly.architecture import is_value_based
 from slipstream.assembly.features import LearningPolicy
 from slipstream.assembly.fine_tuning.source import EXAMPLES_FILE
+from slipstream.assembly.network import flatten_module
 from slipstream.assembly.torch_network import make_network
 from slipstream.assembly.worker_context import WorkerContext
 from slipstream.config.seeding import Role, derive_seeds
 from slipstream.envs.description import Description
-from slipstream.nets.policy import Policy, adopt, flatten
+from slipstream.nets.policy import Policy, adopt
 from slipstream.store import checkpoint
 from slipstream.training.features.cloning.losses import Examples, compute_distillation_loss, compute_outputs
 from slipstream.training.features.cloning.options import Q_TEMPERATURE
 
 CRITIC_UPDATES, OFF_POLICY_CRITIC_UPDATES = 120, 500  # before the actor moves
-ACTOR_PARTS = ("torso", "core", "pi", "log_std", "log_temperature")
 FADE_STEPS = 40_000  # of RL, over which w falls from 1 to 0
 
 
@@ -35,11 +35,13 @@ class Imitation:
         self.examples = Examples(**checkpoint.read_part(context.home / EXAMPLES_FILE)[1])
         module = make_network(self.run, context.objects, env).eval()
         assert isinstance(module, Policy)
-        self.module, self.gradient = module, flatten(module)[1]
+        flat = flatten_module(self.run, module, on_device=False)
+        self.module, self.gradient = module, flat.gradient
         adopt(module, policy.snapshot.weights)
+        actor = set(flat.name_roles().actor)
         self.of_actor = np.zeros(len(self.gradient), bool)
         for piece in policy.pieces:
-            self.of_actor[piece.offset : piece.end] = piece.name.partition(".")[0] in ACTOR_PARTS
+            self.of_actor[piece.offset : piece.end] = piece.name in actor
 
     @property
     def actor_steps(self) -> int:

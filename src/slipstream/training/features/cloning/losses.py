@@ -11,6 +11,7 @@ from torch.nn import functional as F
 
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.distributions import MASKED, Head
+from slipstream.nets.own.actor_critic import OwnActorCritic
 from slipstream.nets.policy import Policy
 from slipstream.rollout import Array
 
@@ -42,7 +43,7 @@ class Examples:
 def compute_outputs(policy: Policy, obs: Array, starts: Array) -> Tensor:
     """Return the distribution parameters `[T * B, P]` of normalized observations `[T, B, ...]`, from a zero state."""
     inputs = torch.from_numpy(obs)
-    if isinstance(policy, ActorCritic):
+    if isinstance(policy, ActorCritic | OwnActorCritic):
         return policy.parameters_of(inputs.flatten(0, 1))
     state = torch.zeros(obs.shape[1], policy.state_size, dtype=torch.float32)
     (params, _), _ = policy(inputs, state, torch.from_numpy(starts), carry=False)

@@ -145,6 +145,8 @@ class Hooks(Feature):
             lines.append("note: error_features adds none, as the controller's episodes show no control error")
         if facts and any(facts.offset) and run.residual.form in ("output", "input"):
             lines.append("note: a correction sees float32, which rounds a large feature; subtract a constant from that")
+        if run.network and not (run.normalize_observations or (facts and facts.bytes)):
+            lines.append("note: unless your network scales its inputs, give normalize_observations=True")
         if run.residual.form == "output":
             lines.append(
                 f"note: the correction follows {name_controller(run.base)}, so it can override an interlock there, "
