@@ -217,7 +217,8 @@ def _list_options_without_layers(run: Run, setup: Setup) -> dict[str, str]:
     """Say which options find nothing to act on in the user's network."""
     unused = {}
     has_noise = "log_std" in setup.roles.spread.biases or (setup.has_set_noise and setup.roles.spread.biases)
-    if run.net.log_std and setup.env.head.deviations and not has_noise:
+    has_high_level = description.describe(setup.env).has_levels  # which is built in
+    if run.net.log_std and setup.env.head.deviations and not (has_noise or has_high_level):
         unused["net.log_std"] = "net.log_std changes nothing, as your network has its own standard deviation"
     if run.relative_noise and setup.env.head.deviations and not setup.roles.spread.biases:
         unused["relative_noise"] = "relative_noise changes nothing, as your network has a constant standard deviation"
