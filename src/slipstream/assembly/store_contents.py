@@ -194,7 +194,7 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
             *setup.warnings,
             *setup_messages.list_environment_warnings(run, env),
         ],
-        unused=list_unused_options(built),
+        unused=list_unused_options(built, setup.objects.explicit),
         initial_checksum=crc32(setup.weights.tobytes()),
         may_be_real=_may_be_real(run, setup.objects),
     )
