@@ -19,12 +19,13 @@ if TYPE_CHECKING:
     from slipstream.errors import ConfigError, Interrupted, RunFailed, SlipstreamError
     from slipstream.evaluation.evaluate import evaluate
     from slipstream.evaluation.result import Evaluation
-    from slipstream.examination.check import EnvCheck, check_env
+    from slipstream.examination.check import EnvCheck
     from slipstream.exporting.export import Export, export
     from slipstream.policies.action_distribution import ActionDistribution
     from slipstream.policies.linear_model import LinearModel, linear_model
     from slipstream.policies.loading import load
     from slipstream.policies.policy import Policy
+    from slipstream.tools.check import check_env
     from slipstream.tools.compare.call import compare
     from slipstream.tools.compare.result import ComparisonResult
     from slipstream.tools.federate.client import client_app as client_app
@@ -68,7 +69,7 @@ _PLACES = {
     "Verdict": "verdict.result", "Comparison": "verdict.statistics.comparison",
     "MetricResult": "verdict.statistics.metric_results",
     "judge": "tools.judge", "stress": "tools.stress.search", "Margins": "tools.stress.margins",
-    "check_env": "examination.check", "EnvCheck": "examination.check",
+    "check_env": "tools.check", "EnvCheck": "examination.check",
     "export": "exporting.export", "Export": "exporting.export",
     "replay": "tools.replay.execute", "Replay": "tools.replay.execute",
     "federate": "tools.federate.simulation", "Federated": "tools.federate.simulation",

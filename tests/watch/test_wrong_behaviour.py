@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from slipstream.config.run import Run
 from slipstream.digits import format_figure
 from slipstream.watch.wrong_behaviour import EndsEarly, explain_evaluation_gap
 
@@ -21,9 +22,9 @@ def test_episodes_that_shrink_from_200_to_20_steps(before: float, after: float, 
 
 
 def test_noise_and_small_gaps_are_not_far_below() -> None:
-    assert explain_evaluation_gap([0.0] * 10, [14.0, 16.0] * 10, 0)
-    assert not explain_evaluation_gap([90.0] * 10, [100.0] * 20, 0)
-    assert not explain_evaluation_gap([0.0] * 10, [0.0, 1.0] * 10, 0)
+    assert explain_evaluation_gap([0.0] * 10, [14.0, 16.0] * 10, 0, Run())
+    assert not explain_evaluation_gap([90.0] * 10, [100.0] * 20, 0, Run())
+    assert not explain_evaluation_gap([0.0] * 10, [0.0, 1.0] * 10, 0, Run())
 
 
 def test_returns_keep_three_digits() -> None:

@@ -12,7 +12,7 @@ from slipstream.config.values import Json, nest_options
 from slipstream.envs.description import Description
 from slipstream.envs.tables.layout import name_tables
 from slipstream.errors import ConfigError
-from slipstream.planning.checks import check_run
+from slipstream.planning.advice import accepts_options
 
 LONG_HORIZON = 0.999
 
@@ -29,21 +29,19 @@ class Remedy:
         return f"{self.cause} (try {self.advice})"
 
 
-def accepts_options(run: Run, env: Description | None, options: Json) -> bool:
-    """Tell whether a new run could have these options beside its own."""
+def _suits_environment(run: Run, env: Description, options: Json) -> bool:
+    changed = run_from_dict(nest_options(options), run)
     try:
-        changed = run_from_dict(nest_options(options), run)
-        check_run(changed)
-        if env is not None:
-            locate_raw_tables(changed.net, env)
+        locate_raw_tables(changed.net, env)
     except ConfigError:
         return False
-    return changed.net.core == "none" or not changed.traits.critics
+    return changed.explore == run.explore or (env.team is None and not env.two_players)
 
 
 def list_remedies(run: Run, env: Description | None, remedies: list[Remedy]) -> list[str]:
     """Word those of the remedies that the run accepts."""
-    return [str(remedy) for remedy in remedies if accepts_options(run, env, remedy.options)]
+    accepted = [remedy for remedy in remedies if accepts_options(run, remedy.options)]
+    return [str(remedy) for remedy in accepted if env is None or _suits_environment(run, env, remedy.options)]
 
 
 def doubt_network(run: Run, env: Description | None) -> list[Remedy]:

@@ -18,7 +18,7 @@ from slipstream.config.ranges import (
     at_least,
 )
 
-SEPARATE_CRITIC = "is for a plain MLP; with a core or another torso use shared, or give net.torso mlp and no core"
+SEPARATE_CRITIC = "is for a plain MLP; use shared, or net.torso mlp with net.core none"
 HAS_MLP = requires("built.mlp", "the torso is not an MLP")
 HAS_CNN = requires("built.images", "the torso is an MLP")
 HAS_CORE = excludes("run.net.core", "net.core is none", among=("none",))
@@ -121,7 +121,12 @@ class Net:
     """In sac, td3 and tqc, matrix multiplications skip zero ReLU activations."""
     relative_goals: bool = option(False)
     """Replace `achieved_goal` by the offset from it to `desired_goal` in the MLP's input."""
-    core: Literal["none", "lstm", "attention"] = "none"
+    core: Literal["none", "lstm", "attention"] = option(
+        "none",
+        needs=(
+            excludes("run.traits.critics", "is incompatible with {run.algorithm!r}, whose Q-networks are feed-forward"),
+        ),
+    )
     """The recurrent core: an LSTM, or self-attention over the LSTM's recent outputs."""
     core_size: int = option(64, AT_LEAST_ONE, acts_if=(HAS_CORE,))
     """Hidden size of the recurrent core."""

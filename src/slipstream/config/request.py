@@ -26,6 +26,10 @@ from slipstream.config.yaml_files import SEARCH_HEADING
 from slipstream.errors import ConfigError, abbreviate_value
 
 START_FILE = "init.safetensors"  # in a run's directory
+OF_WHOLE_CONFIGURATIONS = {"algorithm", "limits.max_restarts", "check_reads"}  # nobody else states all of these
+# These values turn something off or leave it open, so they hold in a run that lacks it.
+NEUTRAL_VALUES = ("none", "auto")
+NEUTRAL_SETTINGS = (("split.inference", "local"), ("algo.group_size", 1))
 
 
 @dataclass(frozen=True)
@@ -73,6 +77,34 @@ def is_exclusive(options: Json) -> bool:
     if options.get("exclusive") is not None:
         return options["exclusive"] is True
     return options.get("workers") == 1 and options.get("copies") == 1 and options.get("population", 1) == 1
+
+
+def list_explicit_options(stated: Json) -> frozenset[str]:
+    """List the stated options of sections that ask for something, even if their values are the defaults.
+
+    A copy of a run's configuration, or of a whole section of it, states every value and asks for nothing by that.
+    """
+    if set(stated) >= OF_WHOLE_CONFIGURATIONS:
+        return frozenset()
+    explicit = set()
+    for name, value in stated.items():
+        section, dot, _ = name.partition(".")
+        if dot and section not in KWARGS and not _is_neutral(name, value) and not _is_whole(section, stated):
+            explicit.add(name)
+    return frozenset(explicit)
+
+
+def _is_neutral(name: str, value: object) -> bool:
+    if not isinstance(value, str | int | float | list | tuple):
+        return value is None
+    return not value or value in NEUTRAL_VALUES or (name, value) in NEUTRAL_SETTINGS
+
+
+def _is_whole(section: str, stated: Json) -> bool:
+    defaults = vars(Run()).get(section)
+    if not dataclasses.is_dataclass(defaults):
+        return False
+    return all(f"{section}.{name}" in stated for name in vars(defaults))
 
 
 def expand_aliases(settings: Mapping[str, object], folder: Path = Path()) -> Json:
@@ -175,7 +207,7 @@ def _is_whole_configuration(path: Path, options: Json) -> bool:
     """Tell whether a run or a search has written the file, so that no preset lies under it."""
     with path.open("rb") as file:
         of_a_search = file.readline().startswith(SEARCH_HEADING.encode())
-    return of_a_search or {"algorithm", "limits.max_restarts", "check_reads"} <= set(options)
+    return of_a_search or set(options) >= OF_WHOLE_CONFIGURATIONS
 
 
 def _find_start(run: Run, directory: Path) -> Run:

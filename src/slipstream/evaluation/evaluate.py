@@ -318,7 +318,7 @@ def compare_with_training(evaluation: Evaluation, run: Run, env: Description, re
         or evaluation.cut > evaluation.loops
     ):
         return None
-    return explain_evaluation_gap(evaluation.returns, returns, evaluation.loops)
+    return explain_evaluation_gap(evaluation.returns, returns, evaluation.loops, run)
 
 
 def play_shared_episodes(policy: Policy, episodes: int | None, seed: int) -> tuple[list[PlayedEpisode], str]:

@@ -1,32 +1,26 @@
-"""`slipstream check` and `ss.check_env`: what is wrong with an environment, and what training would make of it."""
+"""The closer examination of `ss.check_env`: what is wrong with an environment, and the figures of random play."""
 
 from __future__ import annotations
 
 import math
 import re
-import sys
 import traceback
 import warnings
 from collections.abc import Iterator
-from contextlib import closing, redirect_stdout
+from contextlib import closing
 from dataclasses import asdict, dataclass, field, replace
-from typing import Any, Unpack
+from typing import Any
 from zlib import crc32
 
 import gymnasium as gym
 import numpy as np
 
-from slipstream.assembly import compute_path
-from slipstream.assembly.environment import build_request, get_description, make_environment
-from slipstream.assembly.own_network import check_trainable, get_findings
-from slipstream.assembly.pipeline import has_probability_ratio
+from slipstream.assembly.environment import build_request, make_environment
 from slipstream.config.facts import Facts
-from slipstream.config.files import run_to_dict
 from slipstream.config.private_values import hide_options
 from slipstream.config.request import Request
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.seeding import Role, derive_seeds
-from slipstream.config.typed_options import TrainOptions
 from slipstream.config.values import Json, flatten_options
 from slipstream.display import show_briefly
 from slipstream.envs import registry
@@ -37,13 +31,9 @@ from slipstream.envs.wrappers.delegate import strip_wrappers
 from slipstream.errors import USER_ERRORS, ConfigError, SlipstreamError, abbreviate_value, convert_exit
 from slipstream.examination import play_facts, probe, random_play, shared_state
 from slipstream.examination.copy_comparison import UNOPENED
-from slipstream.examination.planning import make_request, plan_run
-from slipstream.examination.precision import decide_precision
 from slipstream.examination.random_play import RandomPlay
 from slipstream.examination.seeding import Seeding, check_seeding
-from slipstream.planning.completion import complete_run
 from slipstream.planning.decisions.steps import needs_global_seeds
-from slipstream.planning.env_limits import MemoryShortage
 from slipstream.planning.plan import OptionSource
 from slipstream.policies.policy import announce_steps
 from slipstream.watch.episode_metrics import EpisodeMetrics
@@ -133,79 +123,20 @@ class EnvCheck:
         return [line for heading, options in sorted(groups.items()) for line in (heading, *options)]
 
 
-def check_env(
-    env: object, *, preset: bool = True, options: Run | None = None, **settings: Unpack[TrainOptions]
-) -> EnvCheck:
-    """Check an environment without training it; it is made and stepped in this process.
-
-    Args:
-        env: anything that `train` takes.
-        preset, options, **settings: as of `train`, such as `env_kwargs` and `total_steps`. With `workers=1, copies=1`
-            the environment is never open twice.
-
-    Raises:
-        ConfigError: there is no such environment or option. What is wrong with the environment is in the result.
-    """
-    asked, objects = make_request(env, None, settings, options, preset)
-    outcome, examined = EnvCheck(asked.env), list[Facts]()
-
-    def examine(run: Run, objects: UserObjects) -> Facts:
-        try:
-            with watch_calls(Patience(run.limits.hang_seconds)):
-                examined.append(_examine(run, objects, outcome, asked))
-        except SlipstreamError as e:
-            outcome.problems.append(
-                _make_fatal_problem(e.__cause__ if not isinstance(e, ConfigError) and e.__cause__ else e)
-            )
-            raise _Unusable from e
-        except Exception as e:
-            outcome.problems.append(_make_fatal_problem(e))
-            raise _Unusable from e
-        return examined[0]
-
-    try:
-        with redirect_stdout(sys.stderr):
-            plan, objects = plan_run(asked, objects, examine=examine)
-            if not examined:
-                examine(plan.run, objects)
-            plan = decide_precision(plan, objects, None)
-    except _Unusable:
-        pass
-    else:
-        run = complete_run(plan.run)
-        outcome.config = run_to_dict(run)
-        for text in plan.warnings:
-            if isinstance(text, MemoryShortage):
-                outcome.problems.append(Problem("warning", text.problem, text.REMEDY))
-        outcome.reasons = [*plan.describe(), f"processes: {run.processes.topology}"]
-        if run.network:
-            outcome.reasons += _check_network(run, objects, outcome)
-        if not outcome.measured:
-            outcome.reasons.append("the checks by random play were left out, as residual.limit or noise is given")
-        outcome.sources = {
-            name: {"source": o.source.value, "reason": o.reason, "decision": o.decision}
-            for name, o in plan.origins.items()
-        }
-    outcome.problems.sort(key=lambda problem: problem.severity != "error")
-    return outcome
+class Unusable(Exception):
+    """The environment cannot be created or stepped; the cause is already listed as a problem."""
 
 
-def _check_network(run: Run, objects: UserObjects, outcome: EnvCheck) -> list[str]:
-    """Return what `train` would say of the user's network, or add its problem."""
+def examine_environment(run: Run, objects: UserObjects, outcome: EnvCheck, request: Request) -> Facts:
+    """Return the facts of the environment, and add its figures and problems to `outcome`; raises `Unusable`."""
     try:
         with watch_calls(Patience(run.limits.hang_seconds)):
-            env = get_description(run, objects)
-        findings = get_findings(run, objects, env)
-        check_trainable(run, objects, findings, has_probability_ratio(run))
-    except ConfigError as error:
-        outcome.problems.append(Problem("error", str(error), "correct the network"))
-        return []
-    outcome.problems += [Problem("warning", *text.split(". ", 1)) for text in findings["warnings"]]
-    return [findings["description"], compute_path.describe_compute_path(compute_path.choose(run, objects, env))]
-
-
-class _Unusable(Exception):
-    """The environment cannot be created or stepped; the cause is already listed as a problem."""
+            return _examine(run, objects, outcome, request)
+    except Exception as error:
+        is_wrapped = isinstance(error, SlipstreamError) and not isinstance(error, ConfigError)
+        cause = error.__cause__ if is_wrapped else None
+        outcome.problems.append(_make_fatal_problem(cause or error))
+        raise Unusable from error
 
 
 def _make_fatal_problem(error: BaseException) -> Problem:

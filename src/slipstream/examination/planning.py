@@ -51,6 +51,7 @@ from slipstream.planning.env_limits import WORKER_MIB
 from slipstream.planning.features import list_features
 from slipstream.planning.own_network import choose_algorithm
 from slipstream.planning.plan import Plan
+from slipstream.planning.refusals import Attempt, correct_refusals
 from slipstream.planning.resolver import draft_run, is_derived, resolve, resolve_again
 from slipstream.processes.launcher import Launcher
 from slipstream.system.resources import count_threads_per_core
@@ -167,7 +168,10 @@ def plan_run(
             facts = examine(_make_probe_run(request, access), objects)
         if facts.base is not None and facts.base.sample:
             objects = replace(objects, base_sample=ControllerSample(*facts.base.sample))
-    plan = resolve(_note_recurrent_q_network(request, access, objects), access, facts, describe_machine())
+    request = _note_recurrent_q_network(request, access, objects)
+    machine = describe_machine()
+    with correct_refusals(Attempt(request, access, facts, machine)):
+        plan = resolve(request, access, facts, machine)
     return _place_learner(plan, facts) if is_auto and facts else plan, objects
 
 

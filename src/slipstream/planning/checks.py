@@ -24,8 +24,11 @@ EXTRAS = {  # an option of `watch` -> its module, and the extra that installs it
 }
 
 
-def check_run(run: Run) -> None:
-    """Raise ConfigError for invalid options; it names the option, its value and what is allowed."""
+def check_run(run: Run, explicit: frozenset[str] = frozenset()) -> None:
+    """Raise ConfigError for invalid options; it names the option, its value and what is allowed.
+
+    An option must suit the run if it differs from its default, or if it is `explicit`.
+    """
     if run.network:
         check_own_network(run)
     find_rule(run.update)
@@ -39,7 +42,8 @@ def check_run(run: Run) -> None:
     _check_extras(run)
     if run.workers in (0, "auto"):  # their number is still open, so the fewest must do
         run = replace(run, workers=max(1, run.rule.quorum))
-    for setting in settings:
+    chosen = [setting for setting in settings if setting.value != setting.default or setting.name in explicit]
+    for setting in chosen:
         _check_needs(setting, run)
     _check_update(run)
     if 0 < run.max_envs < count_open_envs(run):
@@ -47,8 +51,7 @@ def check_run(run: Run) -> None:
             f"max_envs: {run.max_envs} is fewer than the {count_open_envs(run)} environments that this run opens, "
             f"{run.worker_count} x {run.copies} in its workers; give fewer workers or copies, or exclusive for one"
         )
-    changed = {each.name: each.value for each in settings if each.value != each.default}
-    find_learner(run.algorithm).check_options(run, changed)
+    find_learner(run.algorithm).check_options(run, {setting.name: setting.value for setting in chosen})
 
 
 def check_section(run: Run, section: str) -> None:
@@ -57,7 +60,8 @@ def check_section(run: Run, section: str) -> None:
         if setting.name.startswith(f"{section}."):
             if setting.declaration.within is not None:
                 setting.declaration.within.check(setting.name, setting.value)
-            _check_needs(setting, run)
+            if setting.value != setting.default:
+                _check_needs(setting, run)
 
 
 def list_run_settings(run: Run) -> Iterator[Setting]:
@@ -86,8 +90,6 @@ def explain_condition(condition: Condition, run: Run) -> str:
 
 
 def _check_needs(setting: Setting, run: Run) -> None:
-    if not setting.declaration.needs or setting.value == setting.default:
-        return
     objection = setting.find_objection(setting.declaration.needs, run)
     if objection is not None:
         raise ConfigError(f"{setting.name}: {setting.value} {explain_condition(objection, run)}")

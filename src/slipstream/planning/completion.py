@@ -16,7 +16,7 @@ LARGE_TORSO = "nature"
 MIN_BFLOAT16_ROWS = 2_048  # of a gradient of any other network
 
 
-def complete_run(run: Run) -> Run:
+def complete_run(run: Run, explicit: frozenset[str] = frozenset()) -> Run:
     """Return the run with absolute file names, and with its workers, device, precision and learners decided.
 
     Only `workers: auto` stays, as it takes a measurement.
@@ -43,7 +43,7 @@ def complete_run(run: Run) -> Run:
         run = run.with_learners(1)
     else:
         run = run.with_learners(count_usable_cores())
-    check_run(run)
+    check_run(run, explicit)
     for feature in list_features(run):
         feature.check_options()
     return run

@@ -112,7 +112,7 @@ class LearnerKind(ABC):
         return run
 
     def check_options(self, run: Run, changed: Json) -> None:
-        """Raise ConfigError for options that it cannot follow; `changed` are those that are not defaults."""
+        """Raise ConfigError for options that it cannot follow; `changed` are explicit, or are not defaults."""
         usual = list_values(Run())
         for name, value in changed.items():
             refuse_gradient_option(name, value, run.algorithm)

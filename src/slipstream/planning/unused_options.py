@@ -50,8 +50,8 @@ class Built:
         return shapes != {"constant"}
 
 
-def list_unused_options(built: Built) -> dict[str, str]:
-    """Word a warning for each option that differs from the preset and has no effect."""
+def list_unused_options(built: Built, explicit: frozenset[str]) -> dict[str, str]:
+    """Word a warning for each option without an effect that is `explicit`, or that differs from the preset."""
     run = built.run
     preset = find_preset(find_variant(run.env, run.env_kwargs), run.algorithm, run.explore, given=list_values(run))
     standard = list_values(run_from_dict({**preset, "env": run.env}))
@@ -59,7 +59,7 @@ def list_unused_options(built: Built) -> dict[str, str]:
         standard |= feature.choose_options(None, own_torso=False)
     unused = {}
     for setting in list_run_settings(run):
-        if not setting.declaration.acts_if or setting.value in (None, standard.get(setting.name)):
+        if setting.value in (None, standard.get(setting.name)) and setting.name not in explicit:
             continue
         objection = setting.find_objection(setting.declaration.acts_if, run, built)
         if objection is not None:

@@ -30,7 +30,7 @@ from slipstream.config.env_indices import count_open_envs
 from slipstream.config.facts import Facts
 from slipstream.config.files import load_config, run_from_dict
 from slipstream.config.machine import count_usable_cores
-from slipstream.config.request import Request
+from slipstream.config.request import Request, list_explicit_options
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.trust import note_passed_code, require_trust
 from slipstream.config.values import KWARGS, Json
@@ -42,6 +42,7 @@ from slipstream.envs.description import read_description
 from slipstream.errors import ConfigError, TooManyCopies, explain_read_errors, quote_shell_word
 from slipstream.evaluation.costs import Episode, describe_test
 from slipstream.evaluation.finished_run import find_refusal
+from slipstream.evaluation.protocol.control import Control
 from slipstream.examination import probe
 from slipstream.examination.given_players import name_anchors, name_base, name_opponent
 from slipstream.examination.planning import describe_machine, find_access, make_request, plan_run
@@ -51,8 +52,10 @@ from slipstream.planning.completion import complete_run
 from slipstream.planning.costs import Costs, Phase
 from slipstream.planning.decisions import procedures
 from slipstream.planning.plan import Plan, list_values
+from slipstream.planning.refusals import Attempt, correct_refusals
 from slipstream.planning.resolver import resolve, resolve_again
 from slipstream.planning.time_limits import parse_duration
+from slipstream.planning.timeline import Timeline
 from slipstream.policies.corrected import check_same_base
 from slipstream.processes.launcher import Launcher, reclaim
 from slipstream.processes.simulator_pool import close_pool, find_open_pool, find_pool, open_pool
@@ -95,11 +98,27 @@ class Pending(NamedTuple):
     Attributes:
         made_directory: None unless the run is new.
         open_smaller: opens a new run again with fewer environments.
+        plan: that of a new run.
     """
 
     work: Segments | Population | TimeBudget
     made_directory: bool | None = None
     open_smaller: Callable[[TooManyCopies], Pending] | None = None
+    plan: Plan | None = None
+
+
+def check_resume(resume: bool, run: str | os.PathLike[str] | None) -> None:
+    """Raise ConfigError if a call of `train` is to resume no run."""
+    if resume and not run:
+        raise ConfigError("resume: needs the directory of the run, as run= or --run")
+
+
+def read_call(
+    env: object, torso: Callable[..., object] | None, settings: Mapping[str, object], options: Run | None, preset: bool
+) -> tuple[Request, UserObjects]:
+    """Make the request of a user's own call, each of whose options must act."""
+    request, objects = make_request(env, torso, settings, options, preset)
+    return request, replace(objects, explicit=list_explicit_options(request.stated))
 
 
 def open_run(
@@ -112,7 +131,7 @@ def open_run(
     preset: bool,
 ) -> Pending:
     """Set up a new run from the arguments of `train`, without training yet."""
-    request, objects = make_request(env, torso, settings, options, preset)
+    request, objects = read_call(env, torso, settings, options, preset)
     launcher = segments.launcher
 
     def examine(probe_run: Run, objects: UserObjects) -> Facts:
@@ -128,7 +147,9 @@ def open_run(
         elif not plan.run.uses_pool and (pool := find_pool(objects)):
             pool.close_idle_hosts()
         _open_pool(plan.run, objects, segments)
-        return _open_with_fallback(finalize_plan(plan, objects, launcher), objects, run, segments)
+        with correct_refusals(Attempt.from_plan(plan)):
+            pending = _open_with_fallback(finalize_plan(plan, objects, launcher), objects, run, segments)
+        return pending._replace(plan=plan)
     except BaseException:
         close_pool(objects)
         raise
@@ -171,7 +192,7 @@ def finalize_plan(plan: Plan, objects: UserObjects, launcher: Launcher | None) -
         plan = resolve_again(plan, cores=join_cluster(plan.run, plan.request.fixed.get("workers")))
         plan = replace(plan, run=replace(plan.run, workers=plan.run.workers or plan.machine.cores))
     plan = decide_precision(plan, objects, launcher)
-    run = complete_run(plan.run)
+    run = complete_run(plan.run, objects.explicit)
     if run.workers == "auto":
         measured = {"precision": run.precision, "exclusive": False}
         run = choose_fastest_workers(lambda workers: resolve_again(plan, measured | {"workers": workers}).run, objects)
@@ -184,19 +205,26 @@ def finalize_plan(plan: Plan, objects: UserObjects, launcher: Launcher | None) -
     return replace(plan, run=run, origins=origins)
 
 
+def prepare_test(plan: Plan, objects: UserObjects, timeline: Timeline, is_shown: bool) -> tuple[Plan, Control | None]:
+    """Measure what the verdict's test needs before training, and raise ConfigError if that test cannot be played."""
+    timeline.end_examination(plan.run, plan.facts)
+    plan = prepare_yardstick(prepare_perturbations(plan, objects, timeline), objects, timeline)
+    check_match_options(plan.run, objects, "teams" in plan.request.stated, plan.facts)
+    if parse_duration(plan.run.time_budget):  # a budget makes its own control experiment, whose time it counts
+        return plan, None
+    control = control_before_training(plan, objects, None, timeline, is_shown=is_shown)
+    refuse_unfair_test(control)
+    return plan, control
+
+
 def open_plan(plan: Plan, objects: UserObjects, run: str | os.PathLike[str] | None, segments: Segments) -> Pending:
     """Give a final plan its run directory and its first segment."""
     _open_cluster(plan.run, objects, segments)
     timeline = segments.timeline
-    timeline.end_examination(plan.run, plan.facts)
-    plan = prepare_yardstick(prepare_perturbations(plan, objects, timeline), objects, timeline)
     is_shown = segments.show in ("auto", "plain")
+    plan, segments.control = prepare_test(plan, objects, timeline, is_shown)
     options = plan.run
     is_new = not (run and Path(run).exists())
-    check_match_options(options, objects, "teams" in plan.request.stated, plan.facts)
-    if not parse_duration(options.time_budget):  # a budget makes its own, whose time it counts
-        segments.control = control_before_training(plan, objects, None, timeline, is_shown=is_shown)
-        refuse_unfair_test(segments.control)
     directory = make_directory(options, run)
     store_inputs(directory, options, objects)
     if is_shown:
@@ -301,6 +329,7 @@ def reopen_run(
     old = load_config(directory / "config.yaml")
     budget = parse_duration(settings.pop("time_budget", 0))
     objects = _load_objects(run, env, torso, old, settings)
+    objects = replace(objects, explicit=list_explicit_options(settings))
     if "against" in settings or given.against.value is not None:
         objects = replace(objects, against=given.against)
     objects = replace(objects, anchors=objects.anchors | given.anchors)

@@ -183,7 +183,7 @@ def apply_overrides(old: Run, settings: Json, objects: UserObjects, directory: P
     # Only the limits follow the workers: the batch of a stored run keeps its options.
     new = raise_limits_for_workers(new, frozenset(asked)) if new.workers != old.workers else new
     cores = join_cluster(new, new.workers) if new.cluster and not (new.workers and find_other_nodes(objects)) else 0
-    return complete_run(dataclasses.replace(new, workers=new.workers or cores))
+    return complete_run(dataclasses.replace(new, workers=new.workers or cores), objects.explicit.intersection(asked))
 
 
 def _refuse_unplayed_changes(old: Run, new: Run, objects: UserObjects, is_list_given: bool) -> None:

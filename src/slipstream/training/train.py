@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import Unpack
 
@@ -17,11 +17,12 @@ from slipstream.digits import format_figure
 from slipstream.errors import ConfigError, Interrupted, TooManyCopies
 from slipstream.evaluation.advice import fit_advice
 from slipstream.examination.planning import make_request
+from slipstream.planning.refusals import Attempt, correct_refusals
 from slipstream.processes.launcher import Launcher
 from slipstream.processes.simulator_pool import close_pool
 from slipstream.training import requeue
 from slipstream.training.callbacks import Callback, Callbacks
-from slipstream.training.opening import Pending, open_run, reopen_run, repeat_request
+from slipstream.training.opening import Pending, check_resume, open_run, reopen_run, repeat_request
 from slipstream.training.population import Population
 from slipstream.training.race.budget import TimeBudget
 from slipstream.training.race.tuning import FOLDER as TUNING
@@ -88,8 +89,7 @@ def train(
         on_evaluation=on_evaluation,
         on_checkpoint=on_checkpoint,
     )
-    if resume and not run:
-        raise ConfigError("resume: needs the directory of the run, as run= or --run")
+    check_resume(resume, run)
     segments = Segments(show, launcher, called)  # a limit of time counts from here
     run = run and make_lasting(run)
     if run and (resume or requeue.is_requeued()) and requeue.can_continue(Path(run)):
@@ -146,7 +146,8 @@ def finish(pending: Pending, notify: str = "") -> Result:
     place = str(work.directory)
     objects = work.session.context.objects if isinstance(work, Segments) else work.objects
     try:
-        result = _train(pending)
+        with correct_refusals(Attempt.from_plan(pending.plan)) if pending.plan else nullcontext():
+            result = _train(pending)
     except BaseException as error:
         if pending.made_directory is not None and _is_unused(work):
             discard(work.directory, pending.made_directory)

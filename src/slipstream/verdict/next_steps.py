@@ -116,7 +116,8 @@ class _Adviser:
         if self.keeps_controller:
             return [self._suggest_budget(), NextStep(Reason.MEASURE_LEARNED, "eval")]
         controllers = [player for player, play in self.record.plays.items() if play.is_controller]
-        if BASE not in self.record.plays and any(player in controllers for player in findings.defeats):
+        is_beaten_by_controller = any(player in controllers for player in findings.defeats)
+        if is_beaten_by_controller and BASE not in self.record.plays and self.training.allows_base:
             return [NextStep(Reason.USE_BASE)]
         if steps := self._judge_learner():
             return steps

@@ -141,6 +141,7 @@ class Training:
         samples_actions, keeps_best_policy, model_failure: of its kind of learner.
         is_evaluated: during training, so it has kept its best policy.
         race_seconds: of a race that more time would continue; `has_trials`: it was a time budget.
+        allows_race, allows_base: a new run would accept `time_budget`, or `base`, beside this one's options.
         needs_policy_format: the default format of an export would not work.
     """
 
@@ -164,6 +165,7 @@ class Training:
     race_seconds: int = 0
     has_trials: bool = False
     allows_race: bool = True
+    allows_base: bool = True
     needs_policy_format: bool = False
 
 

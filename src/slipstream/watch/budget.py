@@ -13,6 +13,7 @@ from slipstream.config.files import load_config
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
+from slipstream.planning.advice import select_advice
 from slipstream.store import timing
 from slipstream.store.counters import ROW, Counter
 
@@ -29,15 +30,18 @@ WHAT = {  # kinds of time, as tables show them
     "wait": "waiting for other workers, the server, the learner or rollouts",
     "pause": "checkpoints",
 }
-CURE = {
-    "environment": "a faster environment helps most (vectorized, fewer wrappers); more workers, if cores are free",
-    "act": "more parallel environments (--copies) share each forward pass, and a smaller network makes it cheaper",
-    "batch": "larger rollouts (--algo.rollout-steps) or fewer frames make batches cheaper",
-    "gradient": "a smaller network, fewer epochs, or more workers if cores are free",
-    "apply": "longer rollouts (--algo.rollout-steps) make fewer updates of the same steps",
-    "pull": "longer rollouts (--algo.rollout-steps) need weights less often",
-    "send": "longer rollouts (--algo.rollout-steps) are handed over less often",
-    "pause": "fewer checkpoints (--watch.checkpoint-every)",
+CURES = {
+    "environment": (
+        "a faster environment helps most (vectorized, fewer wrappers)",
+        "more --workers if cores are free",
+    ),
+    "act": ("more parallel environments (--copies) share each forward pass", "a smaller network makes it cheaper"),
+    "batch": ("larger rollouts (--algo.rollout-steps) make batches cheaper", "fewer frames do"),
+    "gradient": ("a smaller network helps", "fewer --algo.epochs", "more --workers if cores are free"),
+    "apply": ("longer rollouts (--algo.rollout-steps) make fewer updates of the same steps",),
+    "pull": ("longer rollouts (--algo.rollout-steps) need weights less often",),
+    "send": ("longer rollouts (--algo.rollout-steps) are handed over less often",),
+    "pause": ("make checkpoints less often (--watch.checkpoint-every)",),
 }
 
 
@@ -159,75 +163,71 @@ def find_bottleneck(run: Run, workers: list[dict[str, float]], hub: dict[str, fl
         assert hub is not None
         return _split(run, mean, work, hub)
     if max(mean["lock"], mean["wait"]) < MAX_WAIT_FRACTION:
-        return _describe_longest_phase("workers", work)
+        return _describe_longest_phase(run, "workers", work)
     if mean["lock"] > mean["wait"]:
-        return Bottleneck(
-            "workers",
-            "lock",
-            mean["lock"],
-            f"workers wait for the lock {_format_percent(mean['lock'])} of the time: make "
-            "fewer updates of the same steps (--algo.rollout-steps, --copies), or update without a lock "
-            "(--update hogwild)",
+        text = _add_cures(
+            f"workers wait for the lock {_format_percent(mean['lock'])} of the time",
+            run,
+            "make fewer updates of the same steps with longer rollouts (--algo.rollout-steps)",
+            "add environments (--copies)",
+            "update without a lock (--update hogwild)",
         )
+        return Bottleneck("workers", "lock", mean["lock"], text)
     said = f"{_format_percent(mean['wait'])} of the time"
     if hub is None:
-        text = (
-            f"workers wait for each other {said}, as the slowest sets the pace: update asynchronously "
-            "(--update lock), or use no more workers than there are cores"
-        )
+        problem = f"workers wait for each other {said}, as the slowest sets the pace"
+        cures = ["update asynchronously (--update lock)", "use no more workers than there are cores"]
     elif hub["wait"] < 0.5:
-        busy = _format_percent(1 - hub["wait"])
-        text = (
-            f"workers wait for the server {said}, which is busy {busy}: send it fewer gradients (--algo.rollout-steps, "
-            "--copies), or average several into an update (--rule.quorum)"
-        )
+        problem = f"workers wait for the server {said}, which is busy {_format_percent(1 - hub['wait'])}"
+        cures = [
+            "send it the gradients of longer rollouts (--algo.rollout-steps)",
+            "add environments (--copies)",
+            "average several gradients into an update (--rule.quorum)",
+        ]
     else:
-        text = (
-            f"workers wait {said} until their gradients are applied, though the server is idle "
-            f"{_format_percent(hub['wait'])}: let more be in flight (--rule.pipeline), or ask for a "
-            f"smaller --rule.quorum"
-        )
-    return Bottleneck("workers", "wait", mean["wait"], text)
+        idle = _format_percent(hub["wait"])
+        problem = f"workers wait {said} until their gradients are applied, though the server is idle {idle}"
+        cures = ["let more be in flight (--rule.pipeline)", "ask for a smaller --rule.quorum"]
+    return Bottleneck("workers", "wait", mean["wait"], _add_cures(problem, run, *cures))
 
 
 def _split(run: Run, actors: dict[str, float], work: dict[str, float], learner: dict[str, float]) -> Bottleneck:
     """Find whether the actors wait for the learner, or the learner for the actors."""
     if learner["wait"] >= max(MAX_WAIT_FRACTION, actors["wait"]):
         most = max(work, key=lambda kind: work[kind])
-        return Bottleneck(
-            "learner",
-            "wait",
-            learner["wait"],
-            f"the learner waits for rollouts {_format_percent(learner['wait'])} of the "
-            f"time: add actors (--workers) or environments (--copies); actors spend most on {WHAT[most]} "
-            f"({_format_percent(work[most])})",
-        )
+        problem = f"the learner waits for rollouts {_format_percent(learner['wait'])} of the time"
+        text = _add_cures(problem, run, "add actors (--workers)", "add environments (--copies)")
+        text += f"; actors spend most on {WHAT[most]} ({_format_percent(work[most])})"
+        return Bottleneck("learner", "wait", learner["wait"], text)
     if actors["wait"] < MAX_WAIT_FRACTION:
         return _describe_longest_phase(
-            "learner", {kind: share for kind, share in learner.items() if kind not in ("lock", "wait")}
+            run, "learner", {kind: share for kind, share in learner.items() if kind not in ("lock", "wait")}
         )
     most = max(learner, key=lambda kind: learner[kind])
-    cure = (
-        "learn less from each step (--replay.samples-per-insert), or with more learners if cores are free "
-        "(--replay.learners)"
-        if run.has_replay
-        else "give it larger batches (--split.batch) or cores (--split.shards, or --split.threads for torch)"
+    cures = ["give it larger batches (--split.batch)", "give it cores (--split.shards)", "for torch --split.threads"]
+    if run.has_replay:
+        cures = [
+            "learn less from each step (--replay.samples-per-insert)",
+            "add learners if cores are free (--replay.learners)",
+        ]
+    problem = (
+        f"actors wait for the learner {_format_percent(actors['wait'])} of the time, which spends most on "
+        f"{WHAT[most]} ({_format_percent(learner[most])})"
     )
-    return Bottleneck(
-        "actors",
-        "wait",
-        actors["wait"],
-        f"actors wait for the learner {_format_percent(actors['wait'])} of the time, which "
-        f"spends most on {WHAT[most]} ({_format_percent(learner[most])}): {cure}, or use fewer actors",
-    )
+    return Bottleneck("actors", "wait", actors["wait"], _add_cures(problem, run, *cures, "use fewer actors"))
 
 
-def _describe_longest_phase(who: str, work: dict[str, float]) -> Bottleneck:
+def _describe_longest_phase(run: Run, who: str, work: dict[str, float]) -> Bottleneck:
     """Describe the phase that takes the most time in a run with little waiting."""
     most = max(work, key=lambda kind: work[kind])
     whose = "the learner's" if who == "learner" else f"the {who}'"
-    text = f"{_format_percent(work[most])} of {whose} time goes to {WHAT[most]}, and little to waiting: {CURE[most]}"
-    return Bottleneck(who, most, work[most], text)
+    problem = f"{_format_percent(work[most])} of {whose} time goes to {WHAT[most]}, and little to waiting"
+    return Bottleneck(who, most, work[most], _add_cures(problem, run, *CURES[most]))
+
+
+def _add_cures(problem: str, run: Run, *cures: str) -> str:
+    accepted = ", or ".join(select_advice(run, cures))
+    return f"{problem}: {accepted}" if accepted else problem
 
 
 def _format_percent(share: float) -> str:

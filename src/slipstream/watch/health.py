@@ -20,6 +20,7 @@ from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.digits import format_figure
+from slipstream.planning.advice import offer_advice, select_advice
 
 Line = dict[str, Any]
 Lines = Sequence[Line]
@@ -99,7 +100,8 @@ def check_speed(past: Lines, recent: Lines, run: Run) -> str | None:
         low, 0.25
     ):  # on a busy machine speed varies without end
         return None
-    why = "`slipstream trace` shows what takes the time, of a run trained with --trace"
+    trace = "`slipstream trace` shows what takes the time, of a run trained with --trace"
+    why = next(iter(select_advice(run, [trace])), "the report shows what takes the time")
     cores, had = compute_median(recent, "cores_busy"), compute_median(before, "cores_busy")
     if cores is not None and had is not None and cores < 0.7 * had:
         why = f"its processes get {cores:.1f} cores where they had {had:.1f}: is something else using this machine?"
@@ -127,12 +129,12 @@ def check_entropy(past: Lines, recent: Lines, run: Run, actions: Json) -> str | 
     half_way = (max(returns) + min(returns)) / 2
     if now >= low or max(earlier) < low or recent[-1]["return"] > half_way or max(returns) == min(returns):
         return None
-    return (
+    problem = (
         f"the policy's entropy is {now:.3f} nats, where {most:.2f} is a uniform policy's, and its mean return "
         f"{format_figure(recent[-1]['return'])}, where it was {format_figure(max(returns))}: it has "
-        f"stopped exploring too soon. "
-        "Raise --algo.entropy, or lower --algo.learning-rate"
+        "stopped exploring too soon"
     )
+    return offer_advice(problem, run, "raise --algo.entropy", "lower --algo.learning-rate")
 
 
 def check_gradient(past: Lines, recent: Lines, run: Run) -> str | None:
@@ -140,9 +142,12 @@ def check_gradient(past: Lines, recent: Lines, run: Run) -> str | None:
     now, before = compute_median(recent, "gradient_norm"), get_values(past[: len(past) // 2], "gradient_norm")
     if now is None or len(before) < MIN_LINES or now < MAX_GRADIENT_GROWTH * max(before) or now < 1:
         return None
-    return (
-        f"gradients have a norm of {now:,.0f}, where the greatest was {max(before):.2g} in the first half of the run. "
-        "Lower --algo.learning-rate, set --algo.max-gradient-norm, or scale rewards (--normalize-rewards)"
+    return offer_advice(
+        f"gradients have a norm of {now:,.0f}, where the greatest was {max(before):.2g} in the first half of the run",
+        run,
+        "lower --algo.learning-rate",
+        "set --algo.max-gradient-norm",
+        "scale rewards (--normalize-rewards)",
     )
 
 
@@ -153,10 +158,13 @@ def check_staleness(past: Lines, recent: Lines, run: Run) -> str | None:
     bound = run.watch.max_staleness or MAX_STALENESS_PER_GRADIENT * run.worker_count * each
     if now is None or now <= bound:
         return None
-    return (
-        f"gradients are {now:.1f} updates old on average when they are applied (the bound is {bound:g}). Use fewer "
-        "workers, --update sync, or --update server with --rule.max-staleness; --rule.staleness-scaling makes "
-        "stale steps smaller"
+    return offer_advice(
+        f"gradients are {now:.1f} updates old on average when they are applied (the bound is {bound:g})",
+        run,
+        "use fewer --workers",
+        "use --update sync",
+        "use --update server with --rule.max-staleness",
+        "make stale steps smaller (--rule.staleness-scaling)",
     )
 
 
@@ -212,10 +220,11 @@ def check_environment_time(past: Lines, recent: Lines, run: Run) -> str | None:
     if run.waits:
         return None  # or while each waits for its simulator
     used = f" ({cores:.1f} cores are busy)" if cores is not None else ""
-    return (
-        f"the environment takes {100 * now:.0f} % of the workers' time{used}. Use its vectorized environment or "
-        "fewer wrappers if "
-        "it has any; more --workers if cores are free (`slipstream tune-workers` measures it)"
+    return offer_advice(
+        f"the environment takes {100 * now:.0f} % of the workers' time{used}",
+        run,
+        "use its vectorized environment or fewer wrappers if it has any",
+        "more --workers if cores are free (`slipstream tune-workers` measures it)",
     )
 
 
@@ -234,9 +243,12 @@ def check_critic_support(past: Lines, recent: Lines, run: Run) -> str | None:
     """The targets of a categorical critic lie at the ends of its support."""
     if (now := compute_median(recent, "beyond_support")) is None or now < 0.25:
         return None
-    return (
+    return offer_advice(
         f"{100 * now:.0f} % of the critics' targets are at the ends of algo.support, where better and worse actions "
-        "look alike. Use --normalize-rewards True, or a larger --algo.support"
+        "look alike",
+        run,
+        "use --normalize-rewards True",
+        "use a larger --algo.support",
     )
 
 

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from statistics import fmean
 
+from slipstream.config.run import Run
 from slipstream.digits import format_figure
+from slipstream.planning.advice import select_advice
 from slipstream.verdict.statistics.intervals import is_far_below
 
 COMPARED_EPISODES = 20  # on each side of a comparison of lengths
@@ -47,16 +49,19 @@ class EndsEarly:
         )
 
 
-def explain_evaluation_gap(deterministic: Sequence[float], sampled: Sequence[float], loops: int) -> str | None:
+def explain_evaluation_gap(
+    deterministic: Sequence[float], sampled: Sequence[float], loops: int, run: Run
+) -> str | None:
     """The warning if evaluated returns are far below those of training; `loops` episodes were stuck."""
     if not is_far_below(deterministic, sampled):
         return None
     now = fmean(deterministic)
     then = fmean(sampled)
     stuck = f"; it was stuck in a loop in {loops} of {len(deterministic)} episodes" if loops else ""
-    return (
+    text = (
         f"the deterministic policy returns {format_figure(now)}, far below the {format_figure(then)} "
         f"of sampled actions in "
-        f"training{stuck}. Sample actions (--sample, or deterministic=False), or train longer; if observations lack "
-        "what the decision depends on, use --net.core lstm"
+        f"training{stuck}. Sample actions (--sample, or deterministic=False), or train longer"
     )
+    memory = "if observations lack what the decision depends on, use --net.core lstm"
+    return "; ".join([text, *select_advice(run, [memory])])

@@ -7,7 +7,7 @@ from dataclasses import replace
 from slipstream.config.facts import Access
 from slipstream.config.files import run_from_dict, run_to_dict
 from slipstream.config.registry import find_algorithm
-from slipstream.config.request import Request, read_request
+from slipstream.config.request import Request, list_explicit_options, read_request
 from slipstream.config.run import EXTERNAL, Run, UserObjects
 from slipstream.config.values import Json, flatten_options, nest_options
 from slipstream.errors import ConfigError, abbreviate_value
@@ -77,6 +77,7 @@ def _require_learner(algorithm: str) -> None:
 def make_external_plan(request: Request, objects: UserObjects, examine: Examine) -> tuple[Plan, UserObjects]:
     """Resolve an agent's request for one actor with independent episodes; raises ConfigError if it is not valid."""
     asked = request.stated
+    objects = replace(objects, explicit=list_explicit_options(asked))
     split = {name: value for name, value in asked.items() if name.startswith("split.")}
     plan, objects = plan_run(_drop_options(request, ("split.",)).with_arguments(FIXED), objects, examine=examine)
     run = replace(plan.run, copies=1, update="lock")

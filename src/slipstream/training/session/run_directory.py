@@ -38,6 +38,14 @@ def discard(directory: Path, made: bool) -> None:
             directory.rmdir()
 
 
+def check_directory(path: Path) -> None:
+    """Raise ConfigError if the place that the user has named for a new run is in use."""
+    if path.is_dir() and any(path.iterdir()):
+        raise ConfigError(f"run: {path} is not empty; `slipstream resume {quote_shell_word(path)}` continues it")
+    if os.path.lexists(path) and not path.is_dir():
+        raise ConfigError(f"run: {path} is a file")
+
+
 def make_directory(run: Run, wanted: str | os.PathLike[str] | None) -> Path:
     """Create a run directory. Two runs that start in the same second get different ones.
 
@@ -57,13 +65,8 @@ def make_directory(run: Run, wanted: str | os.PathLike[str] | None) -> Path:
             make_private_directory(path, exist_ok=False)
             return path
         except FileExistsError:
-            if wanted and not path.is_dir():
-                raise ConfigError(f"run: {path} is a file") from None
-            if wanted and any(path.iterdir()):
-                raise ConfigError(
-                    f"run: {path} is not empty; `slipstream resume {quote_shell_word(path)}` continues it"
-                ) from None
             if wanted:
+                check_directory(path)
                 make_private_directory(path)
                 return path
         except OSError as e:

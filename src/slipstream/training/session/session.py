@@ -8,7 +8,6 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
-from slipstream.assembly.network_source import NetworkSource
 from slipstream.assembly.run_parts import RunParts
 from slipstream.config.machine import use_one_thread
 from slipstream.config.registry import shorten_name
@@ -23,7 +22,7 @@ from slipstream.system.clock import read_clock
 from slipstream.system.shared_memory import list_segment_directories
 from slipstream.training.session.checkpoint_pauses import Checkpointing
 from slipstream.training.session.context import Service, UserCodeRaised
-from slipstream.training.session.prepare import prepare
+from slipstream.training.session.prepare import adopt_description, prepare
 from slipstream.training.session.reporting import Reporting
 from slipstream.training.session.result import Result, summarize
 from slipstream.training.session.services import make_pool, make_services
@@ -110,11 +109,7 @@ class Session:
         objects = dataclasses.replace(context.objects, description=None, reward_model=b"")
         values, arrays = prepare(run, objects, context.directory, self.pool, lambda: context.signal)
         context.parts = RunParts.from_dict(values["parts"])
-        if isinstance(objects.torso, NetworkSource):  # workers then need no torch where the kernels cover it
-            objects.torso.findings = context.parts.network
-        context.objects = dataclasses.replace(objects, description=context.parts.description, clone={})
-        if "reward_model" in arrays:
-            context.objects = dataclasses.replace(context.objects, reward_model=arrays["reward_model"].tobytes())
+        context.objects = adopt_description(objects, context.parts, arrays)
         self.start.check_environment()
         layout = layout_from_dict(values["layout"])
         segments = parameters.create(layout, arrays["weights"], context.directory, run.replay.place, arrays["moments"])
