@@ -108,6 +108,7 @@ nav:
       - reference/scenarios.md
       - reference/platforms.md
       - What every policy can do: reference/policies.md
+      - reference/combinations.md
       - results.md
   - For developers:
       - reference/architecture.md

@@ -63,7 +63,8 @@ def options_page() -> str:
         "A preset or the derived configuration overrides these defaults; without `algorithm`, a run usually gets PPO. "
         "On the command line `net.core_size` is "
         '`--net.core-size`, and in Python `net={"core_size": 128}`. Each [algorithm\'s page](../algorithms/index.md) '
-        "lists its hyperparameters, the group `algo`.\n",
+        "lists its hyperparameters, the group `algo`. An option of a part that the run lacks is refused or gets a "
+        "warning, even with its default value, unless the whole group or configuration is given.\n",
     ]
     for name, (title, options) in group_options(run_from_dict({})).items():
         if name != "algo":

@@ -1,6 +1,7 @@
 """Every kind of policy and of space against every operation that follows training, with default options.
 
-The manual's page lists the operations, and the only cells that may be refusals.
+The manual's page lists the operations, and the only cells that may be refusals. A second table has every method with
+every algorithm and kind of network; `tests/support/combinations.py` writes its page.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
+import combinations
 import numpy as np
 import pytest
 import torch
@@ -319,6 +321,32 @@ def test_cell(trained: Trained, operation: str, tmp_path: Path, record_property:
     with pytest.raises(ss.ConfigError, match="format") as refusal:
         OPERATIONS[operation](trained, tmp_path)
     assert len(str(refusal.value).splitlines()) == 1
+
+
+def is_combination_in_ci(cell: combinations.Cell) -> bool:
+    """CI has each method with A3C and an own recurrent network, and with two further pairs that rotate."""
+    pairs = [("own", "ppo"), ("built in", "dqn"), ("own actor and critic", "sac"), ("torso", "impala"), ("own", "dqn")]
+    first = 2 * combinations.METHODS.index(cell.method)
+    chosen = [("own recurrent", "a3c"), pairs[first % len(pairs)], pairs[(first + 1) % len(pairs)]]
+    return (cell.network, cell.algorithm) in chosen
+
+
+@pytest.mark.parametrize(
+    "cell",
+    [pytest.param(cell, marks=[] if is_combination_in_ci(cell) else [pytest.mark.slow]) for cell in combinations.CELLS],
+    ids=str,
+)
+@pytest.mark.trains
+def test_a_combination_trains_or_names_its_refusal(cell: combinations.Cell, record_property: Callable) -> None:
+    """`check` agrees with `train`, and the advice of a refusal is accepted."""
+    arguments = cell.make_arguments()
+    refusal = combinations.try_training(arguments)
+    record_property("cell", "refusal" if refusal else "works")
+    reason = combinations.generalize(refusal, cell)
+    assert reason in combinations.read_page()[cell]
+    assert combinations.generalize(combinations.try_checking(arguments), cell) == reason
+    for call in combinations.list_advised_calls(refusal, arguments):
+        assert combinations.try_checking(call) == combinations.TRAINS, refusal
 
 
 def test_ci_resumes_and_replays_every_algorithm() -> None:

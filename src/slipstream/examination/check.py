@@ -33,6 +33,7 @@ from slipstream.examination import play_facts, probe, random_play, shared_state
 from slipstream.examination.copy_comparison import UNOPENED
 from slipstream.examination.random_play import RandomPlay
 from slipstream.examination.seeding import Seeding, check_seeding
+from slipstream.planning.advice import accepts_options
 from slipstream.planning.decisions.steps import needs_global_seeds
 from slipstream.planning.plan import OptionSource
 from slipstream.policies.policy import announce_steps
@@ -170,7 +171,7 @@ def _examine(run: Run, objects: UserObjects, found: EnvCheck, request: Request) 
                 return facts
             longer = _play_longer(env, examination.played, np.random.default_rng(derive_seeds(run, Role.EVALUATION, 6)))
         found.measured = _collect_measurements(longer)
-        found.problems += _check_random_play(longer, examination.goals)
+        found.problems += _check_random_play(run, longer, examination.goals)
         found.problems += _check_metrics(run, longer)
         found.problems += _check_conflict(facts)
         if not longer.failures:
@@ -276,8 +277,10 @@ def _format_measurements(m: Json) -> list[str]:
     return [f"{name:<{max(map(len, rows))}}  {text}" for name, text in rows.items()]
 
 
-def _check_random_play(played: RandomPlay, relabels: bool) -> Iterator[Problem]:
+def _check_random_play(run: Run, played: RandomPlay, relabels: bool) -> Iterator[Problem]:
     d, speed = played.description, played.steps * max(1, played.vector_size) / max(played.seconds, 1e-9)
+    can_explore = d.team is None and not d.two_players and accepts_options(run, {"explore": "counts"})
+    for_sparse = "try explore=counts or rnd, or shape it" if can_explore else "shape it"
     if played.raised:
         yield Problem("error", played.raised, "handle every action of the action space, or mask the invalid ones")
     if played.not_finite:
@@ -295,10 +298,10 @@ def _check_random_play(played: RandomPlay, relabels: bool) -> Iterator[Problem]:
         )
     elif len(played.returns) > 1 and not any(played.rewards):
         text = f"all {len(played.rewards):,} rewards of random play were 0"
-        yield Problem("warning", text, "check the reward; if it is sparse, try explore=counts or rnd, or shape it")
+        yield Problem("warning", text, f"check the reward; if it is sparse, {for_sparse}")
     elif len(set(played.returns)) == 1 and len(played.returns) > 1 and not (d.two_players or d.turns):
         text = f"every episode of random play had the return {played.returns[0]:g}"
-        yield Problem("warning", text, "check that actions matter; for sparse rewards try explore=counts or rnd")
+        yield Problem("warning", text, f"check that actions matter; if the reward is sparse, {for_sparse}")
     if any(
         isinstance(leaf, gym.spaces.Box) and not find_bounded_components(leaf).all()
         for leaf in list_leaves(d.action_space)

@@ -64,10 +64,18 @@ def _make_example(name: str, current: object, is_less: bool) -> object:
     return current
 
 
+def check_advised_run(run: Run, stated: Json) -> None:
+    """Raise ConfigError if the options are invalid, or if a worker would refuse their recurrent core."""
+    complete_run(run, list_explicit_options(stated))
+    has_single_steps = run.has_replay and (run.replay.hindsight != "none" or run.replay.demonstrations)
+    if run.net.core != "none" and (has_single_steps or run.self_play != "mirror"):
+        raise ConfigError(f"net.core: {run.net.core} does not suit replay.hindsight, demonstrations or self_play")
+
+
 def accepts_options(run: Run, options: Json) -> bool:
     """Tell whether a new run could have these options beside its own."""
     try:
-        complete_run(run_from_dict(nest_options(options), run), list_explicit_options(options))
+        check_advised_run(run_from_dict(nest_options(options), run), options)
     except ConfigError:
         return False
     return True

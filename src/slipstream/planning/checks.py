@@ -30,7 +30,7 @@ def check_run(run: Run, explicit: frozenset[str] = frozenset()) -> None:
     An option must suit the run if it differs from its default, or if it is `explicit`.
     """
     if run.network:
-        check_own_network(run)
+        check_own_network(run, explicit)
     find_rule(run.update)
     settings = list(list_run_settings(run))
     for setting in settings:

@@ -42,7 +42,7 @@ def drop_network_defaults(run: Run, stated: Json) -> Run:
     return run if "normalize_observations" in stated else replace(run, normalize_observations=False)
 
 
-def check_own_network(run: Run) -> None:
+def check_own_network(run: Run, explicit: frozenset[str] = frozenset()) -> None:
     """Raise ConfigError for an option that would add to the user's network, or change its inputs."""
     traits = run.traits
     is_pair = run.network.startswith(PAIR)
@@ -61,7 +61,10 @@ def check_own_network(run: Run) -> None:
             f"network: an actor and a Q-function are for sac, td3 and tqc; {run.algorithm} takes one module, "
             "which may hold both"
         )
-    conflicts = {f"net.{name}": getattr(run.net, name) != getattr(Net, name) for name in ARCHITECTURE}
+    conflicts = {
+        f"net.{name}": getattr(run.net, name) != getattr(Net, name) or f"net.{name}" in explicit
+        for name in ARCHITECTURE
+    }
     conflicts |= {f"algo.{name}": bool(vars(run.algo)[name]) for name in _list_added_layers(run)}
     conflicts |= {name: bool(getattr(run, name)) for name in ("base", "compile", "cloning_steps", "teacher")}
     conflicts |= {"explore": run.explore in ADDED_NETWORKS, "hierarchy.every": bool(run.hierarchy.every)}

@@ -9,12 +9,11 @@ from dataclasses import dataclass, replace
 
 from slipstream.config.facts import Access, Facts, Machine
 from slipstream.config.registry import list_built_in_names
-from slipstream.config.request import Request, list_explicit_options
+from slipstream.config.request import Request
 from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
-from slipstream.planning.advice import read_advised_options
-from slipstream.planning.completion import complete_run
+from slipstream.planning.advice import check_advised_run, read_advised_options
 from slipstream.planning.plan import Plan
 from slipstream.planning.resolver import draft_run, is_derived, resolve
 
@@ -61,7 +60,8 @@ class Attempt:
     def find_refusal(self) -> str:
         """Return the reason why the call is refused; it is empty if the resolver knows of none."""
         try:
-            run = complete_run(self.make_run(), list_explicit_options(self.request.stated))
+            run = self.make_run()
+            check_advised_run(run, self.request.stated)
         except ConfigError as error:
             return str(error)
         if self.facts is None:
