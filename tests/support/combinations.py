@@ -1,13 +1,18 @@
-"""Every method with every algorithm and kind of network. As a program, this trains each cell and writes their page."""
+"""Every method with every algorithm and kind of network.
+
+`python tests/support/combinations.py` trains each cell, and writes their page of the manual.
+"""
 
 from __future__ import annotations
 
 import itertools
+import multiprocessing
 import re
 import sys
 import tempfile
 import traceback
 from collections.abc import Iterator
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -37,7 +42,7 @@ The actions are discrete wherever the algorithm takes those.
 """
 ALGORITHMS = list_built_in_names("algorithm")
 NETWORKS = ("built in", "torso", "own", "own recurrent", "own actor and critic")
-METHODS = ("none", "counts", "RND", "UCB", "HER", "prioritized replay", "hierarchy", "base", "cloning")
+METHODS = ("none", "counts", "RND", "UCB", "own bonus", "HER", "prioritized replay", "hierarchy", "base", "cloning")
 TRAINS = ""  # in the place of a refusal
 STEPS = 160
 
@@ -120,6 +125,7 @@ class Cell(NamedTuple):
             "counts": {"explore": "counts"},
             "RND": {"explore": "rnd"},
             "UCB": {"explore": "ucb"},
+            "own bonus": {"explore": str(ROOT / "examples/own_bonus.py")},
             "HER": {"replay.hindsight": "future"} if has_replay else {"algo.hindsight": 1},
             "prioritized replay": {"replay.kind": "prioritized"},
             "hierarchy": {"hierarchy.every": 2},
@@ -220,14 +226,20 @@ def read_page() -> dict[Cell, list[str]]:
     return allowed
 
 
+def find_reason(cell: Cell) -> str | None:
+    """Return what the page says of a cell, or None if it has crashed."""
+    try:
+        return generalize(try_training(cell.make_arguments()), cell)
+    except Exception:
+        print(f"{cell} has crashed: {traceback.format_exc()}", flush=True)
+        return None
+
+
 def main() -> None:
     """Write the page, unless a cell crashes."""
-    reasons = {}
-    for cell in CELLS:
-        try:
-            reasons[cell] = generalize(try_training(cell.make_arguments()), cell)
-        except Exception:
-            print(f"{cell} has crashed: {traceback.format_exc()}", flush=True)
+    with ProcessPoolExecutor(mp_context=multiprocessing.get_context("spawn")) as pool:
+        found = zip(CELLS, pool.map(find_reason, CELLS), strict=True)
+        reasons = {cell: reason for cell, reason in found if reason is not None}
     if len(reasons) < len(CELLS):
         sys.exit(f"{len(CELLS) - len(reasons)} cells have crashed")
     PAGE.write_text(write_page(reasons), encoding="utf-8")

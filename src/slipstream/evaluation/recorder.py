@@ -22,7 +22,7 @@ from slipstream.evaluation.protocol.scenarios import Scenarios
 from slipstream.evaluation.scheduler import PlayedEpisodes
 from slipstream.evaluation.seen_data import list_former_scenarios, mark_test
 from slipstream.evaluation.tuned_values import add_values, list_tunable
-from slipstream.planning.advice import ANY_CONTROLLER, accepts_options
+from slipstream.planning.advice import accepts_options
 from slipstream.planning.learner_kind import find_learner
 from slipstream.policies.policy import exists_once, has_mixed_strategy
 from slipstream.store import checkpoint, delivery
@@ -220,7 +220,7 @@ def _describe_training(finished: FinishedRun, plays: Iterable[Play]) -> Training
         race_seconds=summary.get("race_seconds", 0),
         has_trials="attempts" in summary,
         allows_race=not (run.population > 1 or run.limits.max_seconds or exists_once(run, finished.objects)),
-        allows_base=accepts_options(run, {"base": ANY_CONTROLLER}),
+        allows_base=accepts_options(run, {"base": "controller.py:act"}),
         needs_policy_format=bool(has_parts or run.hierarchy.every or not has_onnx),
     )
 

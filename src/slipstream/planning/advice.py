@@ -20,23 +20,24 @@ MENTION = re.compile(
 )
 LESS = re.compile(r"\b(fewer|less|lower|smaller)\b", re.IGNORECASE)
 OTHER_WORDS = ("and", "as", "for", "if", "in", "is", "of", "or", "to", "with")  # which follow a name, and are no value
-ANY_CONTROLLER = "controller.py:act"
 
 
 def read_advised_options(advice: str, run: Run) -> Json:
-    """Read the options that advice names. One without a value gets an example."""
+    """Read the options that advice names. A number or a switch without a value gets an example."""
     values = list_values(run)
     options: Json = {}
     for mention in MENTION.finditer(advice):
         name = mention["name"].replace("-", "_")
         is_flag = bool(mention["dashes"])
+        if name == "env":  # the run would be another one
+            continue
         if name not in values and not (is_flag and name.startswith("algo.")):
             continue
         value = _read_value(name, mention["value"], run)
         if value:
             options |= value
         elif is_flag or re.search("[._]", name):  # any other name may be an ordinary word
-            options[name] = _make_example(name, values.get(name), is_less=bool(LESS.search(advice)))
+            options |= _make_example(name, values.get(name), is_less=bool(LESS.search(advice)))
     return options
 
 
@@ -48,20 +49,20 @@ def _read_value(name: str, word: str | None, run: Run) -> Json:
     if name == "algorithm" and word not in list_built_in_names("algorithm"):
         return {}
     with suppress(ConfigError):
-        return {name: list_values(run_from_dict(nest_options({name: word}), run))[name]}
+        value = list_values(run_from_dict(nest_options({name: word}), run))[name]
+        if not (isinstance(current, float) and isinstance(value, str)):  # a duration takes any word here
+            return {name: value}
     return {}
 
 
-def _make_example(name: str, current: object, is_less: bool) -> object:
-    if name == "base":
-        return ANY_CONTROLLER
+def _make_example(name: str, current: object, is_less: bool) -> Json:
     if isinstance(current, bool):
-        return True
+        return {name: True}
     if isinstance(current, int) and is_less:
-        return max(1, current // 2)
+        return {name: max(1, current // 2)}
     if isinstance(current, int) or current is None:
-        return max(1, 2 * (current or 0))
-    return current
+        return {name: max(1, 2 * (current or 0))}
+    return {name: current} if isinstance(current, float) else {}
 
 
 def check_advised_run(run: Run, stated: Json) -> None:

@@ -123,13 +123,16 @@ def correct_advice(refusal: str, attempt: Attempt) -> str:
     if subject[0] in attempt.request.stated and not attempt.leave_out(subject[0]).find_refusal():
         reason = refusal[: advice.start()] if advice else f"{refusal}; this run cannot have {next(iter(alternatives))}"
         return f"{reason}; leave out {subject[0]}"
-    # The call has a second fault, which the user must correct too.
-    return f"{refusal}. Besides, {next(iter(objections.values()))}"
+    second_fault = next(iter(objections.values()))
+    return refusal if second_fault == refusal else f"{refusal}. Besides, {second_fault}"
 
 
 def _find_objection(attempt: Attempt, options: Json, subject: str) -> str:
     if not options:
         return ""
     objection = attempt.follow_advice(options).find_refusal()
-    is_example_too_small = objection.startswith(f"{subject}: ") and not {subject, TORSO} & set(options)
-    return "" if is_example_too_small and all(isinstance(value, int) for value in options.values()) else objection
+    has_only_numbers = all(isinstance(value, int | float) for value in options.values())
+    is_same_fault = objection.startswith(f"{subject}: ") and not {subject, TORSO} & set(options)
+    if has_only_numbers and is_same_fault:  # the example of a number was too small, and the user's will not be
+        return ""
+    return objection
