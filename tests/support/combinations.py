@@ -24,6 +24,7 @@ import numpy as np
 import own_networks as own
 from gymnasium import spaces
 from policy_kinds import OwnTorso
+from torch import Tensor, nn
 
 import slipstream as ss
 from slipstream.config.files import run_from_dict
@@ -79,6 +80,20 @@ class Line(gym.Env):
         return self.observe(), -abs(float(self.at - self.goal)), False, self.age == 8, {}
 
 
+class Surprise(nn.Module):
+    """A bonus that learns: the error of a guess of the next observation."""
+
+    def __init__(self, obs_dim: int) -> None:
+        super().__init__()
+        self.model = nn.Linear(obs_dim, obs_dim)
+
+    def forward(self, obs: Tensor, action: Tensor, next_obs: Tensor) -> Tensor:
+        return (self.model(obs) - next_obs).square().sum(1)
+
+    def loss(self, obs: Tensor, action: Tensor, next_obs: Tensor) -> Tensor:
+        return self.forward(obs, action, next_obs).mean()
+
+
 def choose_side(obs: Any) -> int:
     return int(obs[1] > obs[0])
 
@@ -125,7 +140,7 @@ class Cell(NamedTuple):
             "counts": {"explore": "counts"},
             "RND": {"explore": "rnd"},
             "UCB": {"explore": "ucb"},
-            "own bonus": {"explore": str(ROOT / "examples/own_bonus.py")},
+            "own bonus": {"explore": Surprise},
             "HER": {"replay.hindsight": "future"} if has_replay else {"algo.hindsight": 1},
             "prioritized replay": {"replay.kind": "prioritized"},
             "hierarchy": {"hierarchy.every": 2},
