@@ -65,6 +65,7 @@ class UserObjects:
 
     Attributes:
         sources: the files of the environment and the controllers. They come first, as unpickling the rest imports them.
+        explicit: the options that must act even with their default values; see `list_explicit_options`.
         env: a factory of environments, or the name of another environment.
         registered: environments that the calling process has registered, by their registries.
         arguments: values of the environment's arguments that are not in the configuration, by `External.key`.
@@ -88,10 +89,10 @@ class UserObjects:
         is_local: only the calling process has the simulator or the controller as its program has set them up.
         anchors: the controllers of `pool.anchors` that were given as objects, by their names there.
         program: what the program that began a stored run had set.
-        explicit: the options that must act even with their default values; see `list_explicit_options`.
     """
 
     sources: PinnedSources = field(default_factory=PinnedSources, kw_only=True, repr=False)
+    explicit: frozenset[str] = field(default=frozenset(), kw_only=True)
     env: str | Callable[..., Any] | None = None
     torso: Callable[..., Any] | None = None
     registered: dict[str, Any] = field(default_factory=dict)
@@ -115,4 +116,3 @@ class UserObjects:
     is_local: bool = False
     anchors: dict[str, Callable[..., Any]] = field(default_factory=dict)
     program: StoredProgram | None = None
-    explicit: frozenset[str] = frozenset()
