@@ -328,7 +328,7 @@ def is_combination_in_ci(cell: combinations.Cell) -> bool:
     pairs = [("own", "ppo"), ("built in", "dqn"), ("own actor and critic", "sac"), ("torso", "impala"), ("own", "dqn")]
     first = 2 * combinations.METHODS.index(cell.method)
     chosen = [("own recurrent", "a3c"), pairs[first % len(pairs)], pairs[(first + 1) % len(pairs)]]
-    return (cell.network, cell.algorithm) in chosen
+    return (cell.network, cell.algorithm) in chosen or cell == ("none", "own actor and critic", "dqn")
 
 
 @pytest.mark.parametrize(

@@ -45,7 +45,7 @@ ALGORITHMS = list_built_in_names("algorithm")
 NETWORKS = ("built in", "torso", "own", "own recurrent", "own actor and critic")
 METHODS = ("none", "counts", "RND", "UCB", "own bonus", "HER", "prioritized replay", "hierarchy", "base", "cloning")
 TRAINS = ""  # in the place of a refusal
-STEPS = 160
+STEPS = 200
 
 
 class Line(gym.Env):
@@ -124,8 +124,8 @@ class Cell(NamedTuple):
 
     def _shorten(self) -> dict[str, Any]:
         traits = find_algorithm(self.algorithm)
-        if traits.REPLAY:
-            return {"copies": 2, "replay.start": 80, "replay.updates_per_step": 0.05, "replay.learners": 1}
+        if traits.REPLAY:  # the actor waits for the learner once two updates are due, so there is always one
+            return {"copies": 2, "algo.rollout_steps": 4, "replay.start": 80, "replay.updates_per_step": 0.05}
         if traits.has_loss:
             return {"copies": 2, "algo.rollout_steps": 16}
         if self.algorithm == "mbpg":
@@ -145,7 +145,7 @@ class Cell(NamedTuple):
             "prioritized replay": {"replay.kind": "prioritized"},
             "hierarchy": {"hierarchy.every": 2},
             "base": {"base": controller, "residual.noise": 0.1},
-            "cloning": {"init": controller},
+            "cloning": {"init": controller, "cloning_steps": 20},
         }[self.method]
 
     def _give_network(self) -> dict[str, Any]:

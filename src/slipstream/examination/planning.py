@@ -49,7 +49,7 @@ from slipstream.planning.checks import check_section
 from slipstream.planning.devices import MIN_IMAGE_FEATURES, choose_device
 from slipstream.planning.env_limits import WORKER_MIB
 from slipstream.planning.features import list_features
-from slipstream.planning.own_network import choose_algorithm
+from slipstream.planning.own_network import PAIR, choose_algorithm
 from slipstream.planning.plan import Plan
 from slipstream.planning.refusals import Attempt, correct_refusals
 from slipstream.planning.resolver import draft_run, is_derived, resolve, resolve_again
@@ -177,7 +177,7 @@ def plan_run(
 
 def _note_recurrent_q_network(request: Request, access: Access, objects: UserObjects) -> Request:
     """The plan of a replay buffer depends on whether the user's network has a state, so that is examined first."""
-    if not isinstance(objects.torso, NetworkSource) or request.config is not None:
+    if not isinstance(objects.torso, NetworkSource) or objects.torso.name.startswith(PAIR) or request.config:
         return request
     run = replace(draft_run(request, access), network=objects.torso.name)
     if not (run.has_replay and run.traits.by_value):
