@@ -208,7 +208,7 @@ def list_advised_calls(refusal: str, arguments: dict[str, Any]) -> list[dict[str
 def generalize(refusal: str, cell: Cell) -> str:
     """Leave out the advice, which depends on the other options, and the names of the algorithm and the environment."""
     reason = re.split(r"; |\. [A-Z]", refusal)[0].rstrip(".")
-    reason = re.sub(r"\S*(Line|Surprise|choose_side|approach)\b", "…", reason)
+    reason = re.sub(r"\S*(Line|Surprise|choose_side|approach)\b( \(given in Python\))?", "…", reason)
     return re.sub(rf"'{cell.algorithm}'|(?<=: ){cell.algorithm}\b", "ALGORITHM", reason)
 
 
