@@ -65,6 +65,7 @@ class UserObjects:
 
     Attributes:
         sources: the files of the environment and the controllers. They come first, as unpickling the rest imports them.
+        explicit: the options that must act even with their default values; see `list_explicit_options`.
         env: a factory of environments, or the name of another environment.
         registered: environments that the calling process has registered, by their registries.
         arguments: values of the environment's arguments that are not in the configuration, by `External.key`.
@@ -91,6 +92,7 @@ class UserObjects:
     """
 
     sources: PinnedSources = field(default_factory=PinnedSources, kw_only=True, repr=False)
+    explicit: frozenset[str] = field(default=frozenset(), kw_only=True)
     env: str | Callable[..., Any] | None = None
     torso: Callable[..., Any] | None = None
     registered: dict[str, Any] = field(default_factory=dict)

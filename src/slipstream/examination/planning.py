@@ -49,8 +49,9 @@ from slipstream.planning.checks import check_section
 from slipstream.planning.devices import MIN_IMAGE_FEATURES, choose_device
 from slipstream.planning.env_limits import WORKER_MIB
 from slipstream.planning.features import list_features
-from slipstream.planning.own_network import choose_algorithm
+from slipstream.planning.own_network import PAIR, choose_algorithm
 from slipstream.planning.plan import Plan
+from slipstream.planning.refusals import Attempt, correct_refusals
 from slipstream.planning.resolver import draft_run, is_derived, resolve, resolve_again
 from slipstream.processes.launcher import Launcher
 from slipstream.system.resources import count_threads_per_core
@@ -167,13 +168,16 @@ def plan_run(
             facts = examine(_make_probe_run(request, access), objects)
         if facts.base is not None and facts.base.sample:
             objects = replace(objects, base_sample=ControllerSample(*facts.base.sample))
-    plan = resolve(_note_recurrent_q_network(request, access, objects), access, facts, describe_machine())
+    request = _note_recurrent_q_network(request, access, objects)
+    machine = describe_machine()
+    with correct_refusals(Attempt(request, access, facts, machine)):
+        plan = resolve(request, access, facts, machine)
     return _place_learner(plan, facts) if is_auto and facts else plan, objects
 
 
 def _note_recurrent_q_network(request: Request, access: Access, objects: UserObjects) -> Request:
     """The plan of a replay buffer depends on whether the user's network has a state, so that is examined first."""
-    if not isinstance(objects.torso, NetworkSource) or request.config is not None:
+    if not isinstance(objects.torso, NetworkSource) or objects.torso.name.startswith(PAIR) or request.config:
         return request
     run = replace(draft_run(request, access), network=objects.torso.name)
     if not (run.has_replay and run.traits.by_value):
