@@ -11,6 +11,7 @@ import re
 import typing
 from typing import TypeVar
 
+from slipstream.config.exploration import make_bonus_absolute
 from slipstream.config.registry import KINDS, get_hyperparameter_class, list_built_in_names, normalize_component
 from slipstream.config.run import Run
 from slipstream.config.values import Json, get_option_types, list_choices, list_union_members, match_name, read_truth
@@ -42,6 +43,7 @@ def _normalize_text(name: str, text: str, has_built_in_algorithm: bool) -> objec
     hints = _list_option_types(name, has_built_in_algorithm)
     if name in ("tune", "robust") or any(bool in list_union_members(hint) for hint in hints):
         return read_truth(text)
+    text = make_bonus_absolute(text) if name == "explore" else text
     return match_name(text, [choice for hint in hints for choice in list_choices(hint)])
 
 

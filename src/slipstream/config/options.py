@@ -26,7 +26,6 @@ HAS_ATTENTION = requires("run.net.core", "net.core is not attention", among=("at
 HAS_TABLES = requires("run.net.has_tables", "net.torso is not table")
 SUITS_TABLES = (
     excludes("run.traits.critics", "is incompatible with {run.algorithm!r}, whose Q-networks take a flat vector"),
-    excludes("run.explore", "is incompatible with explore: ucb", among=("ucb",)),
     excludes("run.observation_offset", "is incompatible with observation_offset, which would shift the padding"),
 )
 FROZEN_NETWORK = "net.base"  # as runs and policy files store it; it has nothing to do with the option `base`
@@ -385,9 +384,7 @@ class Split:
             HAS_LEARNER,
             NO_ROUNDS,
             ONE_MACHINE,
-            excludes(
-                "run.explore", "is incompatible with explore: ucb: it returns only the ensemble's mean", among=("ucb",)
-            ),
+            excludes("run.adds_ucb_to_q_values", "is incompatible with explore: ucb: it returns only the Q-values"),
         ),
     )
     """Where actors' forward passes run: in each actor, or batched in an inference server on `device`."""

@@ -14,6 +14,7 @@ from typing import Any, Literal
 from slipstream.config.argument_values import are_same
 from slipstream.config.contracts import Algorithm, UpdateRule
 from slipstream.config.declarations import excludes, option, requires
+from slipstream.config.exploration import OWN_WEIGHT, WEIGHTS
 from slipstream.config.options import FLAT_AGENTS, ONE_MACHINE, Chain
 from slipstream.config.options import Hierarchy as Hierarchy
 from slipstream.config.options import Limits as Limits
@@ -354,30 +355,15 @@ class Run:
     network's outputs stay the same. It suits errors and costs that fall by orders of magnitude. 0: never."""
     reward_scale: float = option(1.0, POSITIVE, group="environment", fixed=True, in_policy=True)
     """Factor of the rewards that are learned from, after clipping and normalization. Reported returns stay raw."""
-    explore: Literal["none", "counts", "rnd", "ucb"] = option(
-        "none",
-        needs=(
-            requires(
-                "run.traits.ENSEMBLE",
-                "is for algorithms that learn an ensemble of values ({able}), not for {run.algorithm!r}; "
-                "all algorithms support counts and rnd",
-                only_for=("ucb",),
-            ),
-            excludes(
-                "run.algo.quantiles", "is incompatible with algo.quantiles: {run.algo.quantiles}", only_for=("ucb",)
-            ),
-        ),
-        fixed=True,
-        in_policy=True,
-    )
-    """Exploration method for sparse rewards: visit counts, random network distillation (rnd), or an ensemble's upper
-    confidence bound (ucb, for dqn)."""
+    explore: Literal["none", "counts", "rnd", "ucb"] | str = option("none", fixed=True, in_policy=True)
+    """Exploration method for sparse rewards: visit counts, random network distillation (rnd), an ensemble's upper
+    confidence bound (ucb), or a bonus of your own as FILE.py or FILE.py:NAME."""
     explore_bonus: float = option(
         0.0,
         Range(0, FINITE, "is not a positive number"),
         acts_if=(excludes("run.explore", "explore is none", among=("none",)),),
     )
-    """Weight of the exploration bonus; 0: the method's default (counts 0.1, rnd 0.5, ucb 1)."""
+    """Weight of the exploration bonus; 0: the method's default (counts 0.1, rnd 0.5, otherwise 1)."""
     explore_until: float | None = option(
         None, acts_if=(requires("run.explore", "explore is not counts", among=("counts",)),)
     )
@@ -625,7 +611,28 @@ class Run:
     @property
     def bonus(self) -> float:
         """`explore_bonus`, or its default."""
-        return self.explore_bonus or {"none": 0.0, "counts": 0.1, "rnd": 0.5, "ucb": 1.0}[self.explore]
+        return self.explore_bonus or WEIGHTS.get(self.explore, OWN_WEIGHT)
+
+    @property
+    def has_own_bonus(self) -> bool:
+        """Whether `explore` names code of the user's."""
+        return self.explore not in WEIGHTS
+
+    @property
+    def has_exploration_networks(self) -> bool:
+        """Whether the exploration method brings networks, whose weights follow the policy's."""
+        return self.explore not in ("none", "counts")
+
+    @property
+    def adds_ucb_to_q_values(self) -> bool:
+        """Whether actors add the bonus of UCB to their Q-values; otherwise it is an intrinsic reward."""
+        return self.explore == "ucb" and self.traits.ENSEMBLE
+
+    @property
+    def has_q_ensemble(self) -> bool:
+        """Whether UCB's ensemble is of Q-functions, which read the features of a plain built-in network."""
+        is_plain = not (self.network or self.net.has_tables or vars(self.algo).get("quantiles"))
+        return self.adds_ucb_to_q_values and is_plain
 
     @property
     def has_replay(self) -> bool:

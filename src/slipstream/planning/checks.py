@@ -9,6 +9,7 @@ from re import fullmatch
 
 from slipstream.config.declarations import Condition, Declaration, Setting, list_settings, read_declarations
 from slipstream.config.env_indices import count_open_envs
+from slipstream.config.exploration import check_method
 from slipstream.config.registry import find_algorithm, find_rule, list_built_in_names, parse_compression
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError, unknown
@@ -29,6 +30,7 @@ def check_run(run: Run) -> None:
     if run.network:
         check_own_network(run)
     find_rule(run.update)
+    _check_exploration(run)
     settings = list(list_run_settings(run))
     for setting in settings:
         if setting.declaration.within is not None:
@@ -49,6 +51,14 @@ def check_run(run: Run) -> None:
         )
     changed = {each.name: each.value for each in settings if each.value != each.default}
     find_learner(run.algorithm).check_options(run, changed)
+
+
+def _check_exploration(run: Run) -> None:
+    check_method(run.explore)
+    if run.has_own_bonus and run.has_replay and run.n_step > 1:
+        raise ConfigError(
+            f"algo.n_step: {run.n_step} is incompatible with a bonus of your own, which is of single steps; use 1"
+        )
 
 
 def check_section(run: Run, section: str) -> None:

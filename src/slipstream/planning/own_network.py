@@ -16,7 +16,6 @@ ARCHITECTURE = (
     *("relative_goals", "core", "core_size", "window", "heads", "critic"),
 )
 ADDED_LAYERS = {"dueling": False, "quantiles": 0, "layer_norm": False}
-ADDED_NETWORKS = ("rnd", "ucb")
 
 
 def choose_algorithm(network: str) -> str:
@@ -37,8 +36,6 @@ def drop_network_defaults(run: Run, stated: Json) -> Run:
     net = {name: getattr(Net, name) for name in ARCHITECTURE if f"net.{name}" not in stated}
     algo = {name: off for name, off in _list_added_layers(run).items() if f"algo.{name}" not in stated}
     run = replace(run, net=replace(run.net, **net), algo=replace(run.algo, **algo))
-    if run.explore in ADDED_NETWORKS and "explore" not in stated:
-        run = replace(run, explore="none")
     return run if "normalize_observations" in stated else replace(run, normalize_observations=False)
 
 
@@ -64,7 +61,7 @@ def check_own_network(run: Run) -> None:
     conflicts = {f"net.{name}": getattr(run.net, name) != getattr(Net, name) for name in ARCHITECTURE}
     conflicts |= {f"algo.{name}": bool(vars(run.algo)[name]) for name in _list_added_layers(run)}
     conflicts |= {name: bool(getattr(run, name)) for name in ("base", "compile", "cloning_steps", "teacher")}
-    conflicts |= {"explore": run.explore in ADDED_NETWORKS, "hierarchy.every": bool(run.hierarchy.every)}
+    conflicts |= {"hierarchy.every": bool(run.hierarchy.every)}
     for name, is_set in conflicts.items():
         if is_set:
             raise ConfigError(

@@ -72,6 +72,8 @@ def resolve(request: Request, access: Access, facts: Facts | None, machine: Mach
         plan = _ignore_redundant_options(blank, stated, plan)
     if access.own_torso:
         plan = _adopt_own_code(plan)
+    if plan.run.has_own_bonus and plan.run.n_step > 1 and request.config is None and "algo.n_step" not in stated:
+        plan = replace(plan, run=replace(plan.run, algo=replace(plan.run.algo, n_step=1)))  # it is of single steps
     return _record_stated_origins(plan)
 
 

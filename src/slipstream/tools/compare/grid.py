@@ -8,8 +8,8 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 from pathlib import Path
-from typing import get_args, get_type_hints
 
+from slipstream.config.exploration import check_method
 from slipstream.config.presets import find_preset
 from slipstream.config.registry import find_algorithm, find_rule, list_built_in_names, parse_compression
 from slipstream.config.run import Run
@@ -19,7 +19,6 @@ from slipstream.tools.compare.storage import Job
 from slipstream.tools.compare.tables import join_with_and
 
 SYNCHRONOUS = ("a2c", "ppo")
-WAYS = get_args(get_type_hints(Run)["explore"])
 
 
 @dataclass(frozen=True)
@@ -114,8 +113,7 @@ def build_grid(algos: str, updates: str, compressions: str, explore: str = "", b
         if name not in ("a2c", *list_built_in_names("algorithm")):
             raise unknown("algos", name, ["a2c", *list_built_in_names("algorithm")])
     for way in exploring:
-        if way and way not in WAYS:
-            raise unknown("explore", way, list(WAYS))
+        check_method(way or "none")
     for way in ways:
         parse_compression(way)
     cells: dict[Cell, None] = {}
