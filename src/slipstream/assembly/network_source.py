@@ -134,6 +134,25 @@ def make_source(given: Any) -> NetworkSource:
     return PairSource(given) if isinstance(given, Mapping) else NetworkSource(given)
 
 
+def make_bonus_source(given: Any) -> NetworkSource:
+    """Make the source of a bonus that `explore` was given. The bonus of a file is its `Bonus`."""
+    if isinstance(given, str) and given.endswith(IN_PYTHON):
+        title = given.removesuffix(IN_PYTHON)
+        raise ConfigError(f"explore: the run had {title}, which cannot be imported here; give it as explore= in Python")
+    is_file = isinstance(given, str) and given.endswith(".py")
+    return NetworkSource(f"{given}:Bonus" if is_file else given, "explore")
+
+
+def take_bonus(settings: Json) -> NetworkSource | None:
+    """Replace a bonus that is given as an object by its name, and return its source."""
+    given = settings.get("explore")
+    if not callable(given):
+        return None
+    source = given if isinstance(given, NetworkSource) else make_bonus_source(given)
+    settings["explore"] = source.name
+    return source
+
+
 def _pack(given: Any) -> bytes:
     """Keras pickles a model in its file format, which names the user's classes without their code."""
     if isinstance(given, type) or not hasattr(given, "get_weights"):

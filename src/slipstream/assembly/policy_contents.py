@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from slipstream.assembly.builder import make_policy_kind
-from slipstream.assembly.network_source import NetworkSource, shorten_network_name
+from slipstream.assembly.network_source import IN_PYTHON, NetworkSource, shorten_network_name
 from slipstream.assembly.user_objects import locate_callables, resolve_environment
 from slipstream.config import arguments
 from slipstream.config.files import run_from_dict, run_to_dict
@@ -49,6 +49,8 @@ def collect_policy_contents(
     options["net"]["torso"] = "auto" if custom else run.net.torso
     for (section, name), default in LEFT_OUT.items():
         options[section][name] = default
+    if run.has_own_bonus:  # a policy file names no code
+        options["explore"] = "a bonus" + IN_PYTHON
     if run.network:
         custom = WHOLE + shorten_network_name(run.network)
     elif objects.torso is not None:

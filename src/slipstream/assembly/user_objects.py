@@ -13,7 +13,13 @@ from typing import Any
 
 import cloudpickle
 
-from slipstream.assembly.network_source import IN_PYTHON, NetworkSource, choose_own_code, import_definition
+from slipstream.assembly.network_source import (
+    IN_PYTHON,
+    NetworkSource,
+    choose_own_code,
+    import_definition,
+    make_bonus_source,
+)
 from slipstream.assembly.stored_program import add_restored_settings, open_program, restore_program, undo_restoration
 from slipstream.config import arguments
 from slipstream.config.pinned_sources import PinnedSources, read_code
@@ -77,6 +83,7 @@ def find_unsendable(objects: UserObjects, **others: object) -> str:
     """Say which of the user's objects cannot be pickled for a worker process; the text is empty if all can."""
     part = "network" if isinstance(objects.torso, NetworkSource) else "torso"
     own = {"env": objects.env, part: objects.torso, "init": objects.controller, "base": objects.base}
+    own["explore"] = objects.bonus
     for name, thing in (own | objects.arguments | objects.anchors | others).items():
         try:
             cloudpickle.dumps(thing)
@@ -98,7 +105,7 @@ def pin_sources(run: Run, objects: UserObjects) -> UserObjects:
     if run.cluster:
         return objects
     env = objects.env.place["import"] if isinstance(objects.env, Remembered) else objects.env or run.env
-    things = [env, *list_players(run, objects)]
+    things = [env, *list_players(run, objects), *_list_bonus(run, objects)]
     places = [thing.rpartition(":")[0] for thing in things if isinstance(thing, str)]
     by_file = [module for module in factories.FILE_MODULES.values() if module.__file__ in places]
     modules = filter(is_users_module, find_reached_code([*things, *by_file]).modules.values())
@@ -108,6 +115,13 @@ def pin_sources(run: Run, objects: UserObjects) -> UserObjects:
         with suppress(OSError):  # a worker reports a file that is missing
             sources[os.path.realpath(file)] = read_code(file)
     return replace(objects, sources=sources)
+
+
+def _list_bonus(run: Run, objects: UserObjects) -> list[object]:
+    if objects.bonus is not None:
+        return [objects.bonus()]
+    is_named = run.has_own_bonus and not run.explore.endswith(IN_PYTHON)
+    return [make_bonus_source(run.explore).name] if is_named else []
 
 
 def require_imported_code(backend: str, objects: UserObjects) -> None:
@@ -247,6 +261,7 @@ def load_user_objects(
         against=known.against,
         anchors=known.anchors,
         base=known.base,
+        bonus=known.bonus,
         base_sample=read_base_sample(directory),
         program=program,
     )

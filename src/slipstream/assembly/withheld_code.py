@@ -29,7 +29,13 @@ def withhold_code(config: Json, untrusted: list[Code]) -> Json:
     """Give untrusted code the names that it would have had if it had been defined in the run's script."""
     options = {each.option for each in untrusted}
     withheld = dict(config)
-    for option, suffix in {"env": "", "base": "", "network": IN_PYTHON, "forward": IN_PYTHON}.items():
+    for option, suffix in {
+        "env": "",
+        "base": "",
+        "network": IN_PYTHON,
+        "forward": IN_PYTHON,
+        "explore": IN_PYTHON,
+    }.items():
         if option in options and config.get(option):
             withheld[option] = shorten_network_name(str(config[option])).replace(".py", "") + suffix
     return withheld

@@ -21,7 +21,10 @@ from slipstream.migrations import lift_values
 
 COMPONENTS = tuple(KINDS)  # the options whose code may be imported as soon as a configuration is read
 # The other options that may name code, by the last part of their names.
-DEFINITIONS = ("env", "network", "forward", "torso", "own_torso", "base", "against", "init", "anchors", "metrics")
+DEFINITIONS = (
+    *("env", "network", "forward", "torso", "own_torso"),
+    *("base", "against", "init", "anchors", "metrics", "explore"),
+)
 COMPARISON = "compare"  # in the place of an option, for the command of a comparison
 # These only select an environment or a player of a library.
 SELECTIONS = {

@@ -88,6 +88,7 @@ class UserObjects:
         is_local: only the calling process has the simulator or the controller as its program has set them up.
         anchors: the controllers of `pool.anchors` that were given as objects, by their names there.
         program: what the program that began a stored run had set.
+        bonus: the `NetworkSource` of the class, instance or function that `explore` was given.
     """
 
     sources: PinnedSources = field(default_factory=PinnedSources, kw_only=True, repr=False)
@@ -114,3 +115,4 @@ class UserObjects:
     is_local: bool = False
     anchors: dict[str, Callable[..., Any]] = field(default_factory=dict)
     program: StoredProgram | None = None
+    bonus: Any = None

@@ -31,6 +31,8 @@ def name_lacking_objects(run: Run, objects: UserObjects) -> dict[str, str]:
     given = {name: own[name] for name, place in locate_callables(objects).items() if not place["import"]}
     if source is not None and source.forward is not None and not source.forward.is_importable:
         given["forward"] = source.forward.given
+    if objects.bonus is not None and not objects.bonus.is_importable:
+        given["explore"] = objects.bonus.given
     if run.base and not is_controller(run.base):
         given["base"] = objects.base
     is_built_in = is_program(run.against) and objects.against.value is None

@@ -12,7 +12,7 @@ from slipstream.assembly import compute_path
 from slipstream.assembly.environment import get_description
 from slipstream.assembly.fine_tuning import source
 from slipstream.assembly.fine_tuning.inheritance import inherit_options
-from slipstream.assembly.network_source import NetworkSource, choose_own_code
+from slipstream.assembly.network_source import NetworkSource, choose_own_code, take_bonus
 from slipstream.assembly.own_network import get_findings
 from slipstream.assembly.user_objects import (
     capture_further_modules,
@@ -76,11 +76,13 @@ def make_request(
     """Split the arguments of `train` into a request and the Python objects that no file can hold."""
     settings = dict(settings)
     network, forward = settings.pop("network", None), settings.pop("forward", None)
+    bonus = take_bonus(settings)
     request = read_request(env if isinstance(env, str) else None, settings, config, preset)
     request, torso = _take_own_code(request, choose_own_code(torso, network), forward)
     borrow = request.exclusive and request.stated.get("backend") != "process"
     kwargs = request.stated.get("env_kwargs", request.config.env_kwargs if request.config else None)
     objects = collect_user_objects(request.env if env is None else env, torso, kwargs, borrow)
+    objects = replace(objects, bonus=bonus)
     for option, name_player in (("against", name_opponent), ("base", name_base), ("pool.anchors", name_anchors)):
         if option in request.stated:
             name, objects = name_player(request.stated[option], objects)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 from contextlib import suppress
 from dataclasses import dataclass, field
 from hashlib import blake2b
@@ -230,6 +231,8 @@ def _find_unsafe_option(options: Json) -> str:
             return f"an option of {section} is misspelled"
     if any(mark in str(options.get("base", "")) for mark in ":/\\") or str(options.get("base")).endswith(".py"):
         return f"base is {options['base']!r}"
+    if re.search(r":|\.py", str(options.get("explore"))):
+        return f"explore is {options['explore']!r}"
     torso = options.get("net", {}).get("torso", "auto")
     if not str.isalnum(torso):
         return f"net.torso is {torso!r}"

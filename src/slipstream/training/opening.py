@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from slipstream.assembly.env_identity import list_new_keywords
 from slipstream.assembly.features import list_features
-from slipstream.assembly.network_source import choose_own_code
+from slipstream.assembly.network_source import choose_own_code, take_bonus
 from slipstream.assembly.program_settings import read_program
 from slipstream.assembly.stored_program import list_other_settings
 from slipstream.assembly.user_objects import (
@@ -256,6 +256,8 @@ def repeat_request(
         changes["against"] = objects.against.value
     if objects.anchors:
         changes["pool.anchors"] = [objects.anchors.get(name, name) for name in request.stated["pool.anchors"]]
+    if objects.bonus is not None:
+        changes["explore"] = objects.bonus
     if objects.base is not None:
         changes["base"] = objects.base
     return reopen_run(directory, env, objects.torso, changes, segments)
@@ -277,7 +279,7 @@ def reopen_run(
     keep_sampling(directory)
     settings.pop("own_torso", None)
     torso = choose_own_code(torso, settings.pop("network", None), settings.pop("forward", None))
-    given = UserObjects()
+    given = UserObjects(bonus=take_bonus(settings))
     if "against" in settings:
         settings["against"], given = name_opponent(settings["against"], given)
     if "pool.anchors" in settings:
@@ -290,7 +292,7 @@ def reopen_run(
     asks_for_time = set(settings) - {"metrics"} == {"time_budget"} and parse_duration(settings["time_budget"])
     if ledger is not None and (not ledger.finished or (asks_for_time and _can_go_on(directory, ledger))):
         objects = replace(load_user_objects(run, env, torso), against=given.against)
-        objects = replace(objects, anchors=objects.anchors | given.anchors)
+        objects = replace(objects, anchors=objects.anchors | given.anchors, bonus=given.bonus or objects.bonus)
         objects = _restore_base(base, objects, restore_inputs(ledger)[0].stated.get("base", ""))
         objects = _capture_program(load_config(directory / "config.yaml"), objects, settings)
         _check_stored_base(directory, objects)
@@ -303,7 +305,7 @@ def reopen_run(
     objects = _load_objects(run, env, torso, old, settings)
     if "against" in settings or given.against.value is not None:
         objects = replace(objects, against=given.against)
-    objects = replace(objects, anchors=objects.anchors | given.anchors)
+    objects = replace(objects, anchors=objects.anchors | given.anchors, bonus=given.bonus or objects.bonus)
     objects = _capture_program(old, _restore_base(base, objects, old.base), settings)
     _check_stored_base(directory, objects)
     _merge_unstored_arguments(old, settings)

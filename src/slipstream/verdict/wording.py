@@ -88,12 +88,12 @@ OPTIONS = {  # as a flag, and as a keyword
 }
 # The function of each command, and the run's Python objects that it takes.
 FUNCTIONS = {
-    "resume": ("resume", ("env", "network", "forward", "torso", "base", "against", "metrics")),
+    "resume": ("resume", ("env", "network", "forward", "torso", "base", "against", "metrics", "explore")),
     "judge": ("judge", ("env", "network", "forward", "torso", "base", "against", "metrics")),
     "eval": ("evaluate", ("env", "network", "forward", "torso", "base")),
     "export": ("export", ("env", "network", "forward", "torso", "base")),
     "stress": ("stress", ("env", "network", "forward", "torso", "base", "against")),
-    "replay": ("replay", ("env", "network", "forward", "torso")),
+    "replay": ("replay", ("env", "network", "forward", "torso", "explore")),
 }
 
 

@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 
 from slipstream.assembly.builder import make_builder
-from slipstream.assembly.network_source import choose_own_code
+from slipstream.assembly.network_source import choose_own_code, make_bonus_source
 from slipstream.assembly.recorded_run import Inspection, RecordedRun, find_first_checkpoint
 from slipstream.assembly.user_objects import load_user_objects, override_env_kwargs
 from slipstream.config.files import read_config, run_from_dict
@@ -45,6 +45,7 @@ def replay(
     env_kwargs: dict[str, Any] | None = None,
     network: object = None,
     forward: object = None,
+    explore: object = None,
 ) -> Replay:
     """Re-execute a recorded run deterministically, and verify it.
 
@@ -61,19 +62,22 @@ def replay(
         torso: the torso's factory, likewise.
         network: the network of a run that had one, where it cannot be imported.
         forward: likewise, the run's function of that name.
+        explore: likewise, the run's exploration bonus.
         env_kwargs: those arguments of the environment that the run could not store.
 
     Raises:
         ConfigError: the run was not recorded, or cannot be, or cannot begin with that checkpoint.
         Differs: at the first difference; names worker, rollout and update.
     """
-    note_passed_code(env, torso, network, forward)
+    note_passed_code(env, torso, network, forward, explore)
     torso = choose_own_code(torso, network, forward)
     directory = Path(run)
     if worker is None and (debug or dump is not None):
         raise ConfigError(f"{'pdb' if debug else 'dump'}: of which worker? Give worker, and until_update")
     parts = _list_segments(directory)
     objects = load_user_objects(run, env, torso, bool(parts[-1]["config"].get("exclusive")))
+    if explore is not None:
+        objects = replace(objects, bonus=make_bonus_source(explore))
     for part in parts:
         options = override_env_kwargs(run_from_dict(part["config"]), objects, directory)
     override_env_kwargs(options, objects, directory, env_kwargs)

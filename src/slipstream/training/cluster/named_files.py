@@ -38,7 +38,7 @@ def list_given_texts(run: Run, objects: UserObjects) -> set[str]:
 def list_code_texts(run: Run, objects: UserObjects) -> set[str]:
     """List the texts in the user's objects and modules. Of a script, only what travels to the workers counts."""
     things = [objects.env or run.env, objects.base or run.base, objects.against.value or run.against, objects.torso]
-    things += [objects.controller or run.init, *objects.anchors.values(), *objects.arguments.values()]
+    things += [objects.controller or run.init, objects.bonus, *objects.anchors.values(), *objects.arguments.values()]
     spec = select_own_specs(objects.registered).get(run.env.rpartition(":")[2])
     texts = set(_list_pickled_texts(things)) | set(_list_pickled_texts(spec))
     for data in objects.module_state.values.values() if objects.module_state else ():

@@ -39,7 +39,7 @@ def list_code_folders(run: Run, objects: UserObjects) -> list[Path]:
     """List the working directory and the folders from which the user's code is imported, if the run may use any."""
     modules = list_user_modules()
     named = [Path(file).parent for file in list_named_files([run_to_dict(run), objects.env, objects.base])]
-    given = objects.env, objects.torso, objects.base, objects.controller, objects.against.value
+    given = objects.env, objects.torso, objects.base, objects.controller, objects.against.value, objects.bonus
     has_objects = any(value is not None for value in given) or _has_own_registrations(objects)
     if not (modules or named or has_objects or run.env_kwargs or run.base or run.against or ":" in run.env):
         return []
