@@ -162,6 +162,7 @@ def check_same_network(signature: Sequence[float], findings: Json) -> None:
 
 def build_own_module(run: Run, objects: UserObjects, env: Description) -> Policy:
     """Build the policy in torch, with the initial weights of the run's seed or of the user's instance."""
+    from slipstream.assembly.exploration_networks import add_beside_own_network
     from slipstream.nets.buffers import Roles, assign_roles
     from slipstream.nets.frozen import freeze_parameters
     from slipstream.nets.own.form import Form
@@ -177,6 +178,7 @@ def build_own_module(run: Run, objects: UserObjects, env: Description) -> Policy
     else:
         policy = OwnPolicy(module, task, form, run.net, has_kernels=run.kernels and library.get_library() is not None)
     freeze_parameters(policy.get_submodule("network"), run.net.frozen)
+    add_beside_own_network(policy, run, objects, env)
     policy.set_training_mode(False)
     return policy
 

@@ -18,6 +18,7 @@ from slipstream.assembly.architecture import (
 from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.compute_path import get_kernels
 from slipstream.assembly.environment import Described
+from slipstream.assembly.exploration_networks import add_exploration_networks
 from slipstream.assembly.tables import locate_network_tables
 from slipstream.config.options import Net
 from slipstream.config.run import Run, UserObjects
@@ -73,14 +74,12 @@ def _build_seeded_network(run: Run, objects: UserObjects, env: Description, subc
                 own=part.own,
                 quantiles=quantiles,
                 parts=kinds,
-                explore=run.explore,
                 tables=locate_network_tables(run, env),
             )
         else:
-            each[part.name] = ActorCritic(
-                part.shape, part.head, net, critics=critics, torso=objects.torso, parts=kinds, explore=run.explore
-            )
+            each[part.name] = ActorCritic(part.shape, part.head, net, critics=critics, torso=objects.torso, parts=kinds)
     for i, one in enumerate(each.values()):
+        add_exploration_networks(one, run, objects, env)
         initialize(one, seed + i)
         one.set_training_mode(False)
         for core in one.modules():

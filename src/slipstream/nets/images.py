@@ -5,7 +5,10 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
+import numpy as np
+
 from slipstream.errors import ConfigError
+from slipstream.rollout import Array
 
 MIN_CNN_SIDE = 36  # pixels a side below which the convolutions have nothing left
 MIN_IMAGE_SIDE = 5  # pixels a side below which nothing is an image
@@ -64,3 +67,13 @@ class Parts:
     def size(self) -> int:
         """The bytes of a row, padded so that the floats of the next row are aligned."""
         return -(-(4 * self.numbers + sum(math.prod(shape) for shape in self.pictures)) // 4) * 4
+
+
+def convert_to_floats(obs: Array, parts: Parts | None) -> Array:
+    """Copy observations `[N, ...]` as float32. A row of bytes with `parts` becomes its numbers, then its pixels."""
+    if parts is None or obs.dtype != np.uint8:
+        return obs.astype(np.float32)
+    start = 4 * parts.numbers
+    numbers = np.ascontiguousarray(obs[:, :start]).view(np.float32)
+    pixels = obs[:, start : start + sum(map(math.prod, parts.pictures))]
+    return np.concatenate([numbers, pixels], 1, dtype=np.float32)

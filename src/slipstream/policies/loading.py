@@ -13,6 +13,7 @@ import numpy as np
 
 from slipstream.assembly import store_contents
 from slipstream.assembly.environment import find_spare_index
+from slipstream.assembly.exploration import drop_exploration_networks
 from slipstream.assembly.network_source import choose_own_code
 from slipstream.assembly.policy_contents import BEHIND_VEC_NORMALIZE, restore_run
 from slipstream.assembly.stored_program import restore_program
@@ -140,7 +141,7 @@ def read_policy(
 
 def _refuse_needed_code(directory: Path, untrusted: list[Code], imports_network: bool, imports_base: bool) -> None:
     """A policy acts without its environment, so that is refused only when it is to be made."""
-    unneeded = {"env"}
+    unneeded = {"env", "explore"}
     if not imports_network:
         unneeded |= {"network", "forward", "torso", "own_torso"}
     if not imports_base:
@@ -176,6 +177,8 @@ def _from_file(path: Path, env: object, torso: Callable[..., Any] | None, env_kw
 
 def make_untrained_policy(run: Run, objects: UserObjects) -> Policy:
     """The policy that a run of these options begins with; its environment is made for a moment."""
+    if run.has_own_bonus:  # it may be untrusted, or missing
+        run = drop_exploration_networks(run)
     _, weights, parts = store_contents.plan_store(run, objects)
     arrays: checkpoint.Arrays = {"weights": weights, "moments": store_contents.make_initial_moments(run, parts)}
     state = {"steps": 0, "version": 0, "parts": parts.to_dict()}

@@ -18,6 +18,7 @@ import numpy as np
 from slipstream.assembly.architecture import is_value_based
 from slipstream.assembly.builder import make_policy_kind
 from slipstream.assembly.environment import get_description, make_environment, make_stand_in
+from slipstream.assembly.exploration import drop_exploration_networks
 from slipstream.assembly.flat_network import TorchFree
 from slipstream.assembly.normalization import make_normalizer
 from slipstream.assembly.own_network import check_same_network, get_findings, get_head
@@ -76,14 +77,17 @@ class Policy:
         self._recent_returns = checkpoint.unpack_returns(loaded.state)
         self.description = description.read_description(loaded.state.get("parts", {})) or get_description(run, objects)
         self.env: Any = make_stand_in(run, self.description)
-        self.kind = make_policy_kind(run)
+        self.kind = make_policy_kind(drop_exploration_networks(run))
         self._flat = flat = self.kind.build(objects, self.description, on_device=False)
         if run.network:
             stored = loaded.state.get("parts", {}).get("network", {}).get("signature", ())
             check_same_network(stored, get_findings(run, objects, self.description))
-        if loaded.arrays["weights"].shape != flat.weights.shape:
+        weights = loaded.arrays["weights"]
+        if run.has_exploration_networks:
+            weights = weights[: len(flat.weights)]
+        if weights.shape != flat.weights.shape:
             raise ConfigError(f"{loaded.path}: its weights do not fit a network of {len(flat.weights):,} parameters")
-        flat.weights[:] = loaded.arrays["weights"]
+        flat.weights[:] = weights
         for piece in flat.pieces:
             if piece.name in loaded.state.get("parts", {}).get("noise", ()):
                 piece.view_in(flat.weights)[...] = 0

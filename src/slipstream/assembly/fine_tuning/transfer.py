@@ -36,7 +36,7 @@ GROUPS = {  # by the first part of a parameter's name; a group is taken whole or
     "log_temperature": "the temperature",
     "spread": "the quantiles",
     "ensemble": "the ensemble",
-    "novelty": "RND",
+    "novelty": "the exploration bonus",
     "small": SMALL,
     "feedback": "the feedback",
 }

@@ -71,14 +71,14 @@ def _call_factory(factory: Callable[..., Any], known: dict[str, object], name: s
 
 def initialize_again(module: nn.Module, seed: int) -> None:
     """Make a twin of an instance differ from it: each trained layer draws new weights."""
-    with _seed_generators(seed):
+    with seed_generators(seed):
         for part in module.modules():
             if hasattr(part, "reset_parameters") and any(each.requires_grad for each in part.parameters(recurse=False)):
                 part.reset_parameters()  # type: ignore[operator]
 
 
 @contextmanager
-def _seed_generators(seed: int) -> Iterator[None]:
+def seed_generators(seed: int) -> Iterator[None]:
     """Keras draws its seeds from `random`, and some initializers draw from NumPy."""
     of_python, of_numpy = random.getstate(), np.random.get_state()  # noqa: NPY002
     random.seed(seed)
@@ -106,7 +106,7 @@ def make_module(
         ConfigError: that fails, or the result is no network that workers can share.
     """
     known = _list_known_arguments(task) | dict.fromkeys(OF_QUANTILES.split(), quantiles)
-    with _seed_generators(seed):
+    with seed_generators(seed):
         made = source if is_instance(source) else _call_factory(source, known, name, kwargs or {})
         if not is_instance(made):
             raise ConfigError(f"network: {name} gives a {type(made).__name__}, not an nn.Module or a Keras model")

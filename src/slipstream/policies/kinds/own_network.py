@@ -45,6 +45,7 @@ class OwnNetworkKind(PolicyKind):
             assert not isinstance(network, TorchFree)
             trained = [tensor.requires_grad for _, tensor in list_weights(network)]
         pieces = (piece for piece, is_trained in zip(flat.pieces, trained, strict=True) if is_trained)
+        pieces = (piece for piece in pieces if not piece.name.startswith("novelty."))
         decaying = tuple((piece.offset, piece.end) for piece in pieces if len(piece.shape) > 1 and piece.shape[0] > 1)
         return Traits(mlp=False, images=False, decaying=decaying)
 
