@@ -24,7 +24,9 @@ from slipstream.exploration.rnd import RND
 from slipstream.exploration.state_hash import BUCKETS, Visits
 from slipstream.exploration.ucb import UCB
 from slipstream.nets.distributions import Head
+from slipstream.nets.novelty import Members, Novelty
 from slipstream.nets.policy import Policy
+from slipstream.nets.torsos.mlp.module import MLP
 from slipstream.rollout import Batch, Rollout
 from slipstream.store.named_numbers import NamedNumbers
 from slipstream.store.running_stats import merge_each
@@ -183,6 +185,10 @@ def test_a_treasure_is_found_that_chance_does_not_find(update: str, tmp_path: Pa
         assert ss.replay(tmp_path / "r").identical
 
 
+def make_small_torso() -> MLP:
+    return MLP((20,), (128,), "relu")
+
+
 def of_one_hot(places: NDArray[np.int64], width: int) -> Any:
     return np.eye(width, dtype=np.float32)[places]
 
@@ -191,27 +197,25 @@ def of_one_hot(places: NDArray[np.int64], width: int) -> Any:
 def test_trained_states_lose_their_novelty() -> None:
     """Errors fall where the network has learned to foretell, and stay where it has not."""
     torch.manual_seed(0)
-    policy = Policy((20,), Head("categorical", (2,)), Net(), explore="rnd")
-    novelty: Any = policy.novelty
-    optimizer = torch.optim.Adam(policy.parameters(), 1e-2)
+    novelty = Novelty(make_small_torso)
+    optimizer = torch.optim.Adam(novelty.parameters(), 1e-2)
     known, new = of_one_hot(np.arange(10), 20), of_one_hot(np.arange(10, 20), 20)
-    before = novelty.predict(known)[0].mean(), novelty.predict(new)[0].mean()
+    before = novelty.predict(seen=known)[0].mean(), novelty.predict(seen=new)[0].mean()
     fixed = novelty.fixed.weight.clone()
     for _ in range(200):
         optimizer.zero_grad()
-        novelty.learn(known, np.ones(10, np.float32), np.ones(10, np.float32))
+        novelty.learn(seen=known, target=np.ones(10, np.float32), weight=np.ones(10, np.float32))
         optimizer.step()
-    after = novelty.predict(known)[0].mean(), novelty.predict(new)[0].mean()
+    after = novelty.predict(seen=known)[0].mean(), novelty.predict(seen=new)[0].mean()
     assert after[0] < 0.01 * before[0]
     assert after[1] > 0.3 * before[1]
     assert torch.equal(novelty.fixed.weight, fixed)
-    np.testing.assert_allclose(novelty.predict(known)[1], 1, atol=0.1)
+    np.testing.assert_allclose(novelty.predict(seen=known)[1], 1, atol=0.1)
 
 
 def test_a_state_revisited_in_the_episode_earns_no_bonus() -> None:
     """A walker that turns back is paid for the first half of its way alone; the network foretells nothing yet."""
     torch.manual_seed(0)
-    policy: Any = Policy((20,), Head("categorical", (2,)), Net(), explore="rnd")
     way = np.array([0, 1, 2, 3, 2, 1, 0])
     episodes, starts = Visits(1, 20), np.zeros((7, 1), bool)
     starts[0] = True
@@ -232,7 +236,7 @@ def test_a_state_revisited_in_the_episode_earns_no_bonus() -> None:
     )
     told = RND(1.0, to_advantages=False)
     moments = np.zeros(told.size)
-    told.attach(policy.novelty)
+    told.attach(Novelty(make_small_torso))
     told.before_update(made, moments, NamedNumbers())
     assert (made.reward[:3] > 0).all()
     assert (made.reward[3:] == 0).all()
@@ -245,7 +249,9 @@ def test_an_ensemble_agrees_on_what_it_has_seen() -> None:
     torch.manual_seed(0)
 
     def made() -> Policy:
-        return Policy((20,), Head("categorical", (2,)), Net(critic="shared", activation="relu"), explore="ucb")
+        policy = Policy((20,), Head("categorical", (2,)), Net(critic="shared", activation="relu"))
+        policy.ensemble = Members(policy.pi.in_features, 2, make_small_torso())
+        return policy
 
     policy, target = made(), made()
     optimizer, hyper = torch.optim.Adam(policy.parameters(), 3e-3), dqn.Hyperparameters()
@@ -330,11 +336,11 @@ def test_q_value_bonuses_solve_deep_sea(explore: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("options", "words"),
     [
-        ({"algorithm": "a3c", "explore": "ucb"}, r"learn an ensemble of values \(dqn\), not for 'a3c'"),
+        ({"algorithm": "a3c", "explore": "ubc"}, r"explore: no such value 'ubc'.*Valid: .*as in \./bonus\.py"),
         ({"algorithm": "a3c", "explore": "counts", "explore_bonus": -1.0}, "explore_bonus: -1.0 is not a positive"),
         (
-            {"algorithm": "dqn", "explore": "ucb", "algo": {"quantiles": 8}},
-            "explore: ucb is incompatible with algo.quantiles: 8",
+            {"algorithm": "dqn", "explore": "ucb", "split": {"inference": "server"}},
+            "split.inference: .*is incompatible with explore: ucb",
         ),
     ],
 )

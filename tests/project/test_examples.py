@@ -48,7 +48,7 @@ def summary(run: Path) -> dict[str, Any]:
 def test_every_example_is_run_by_a_test() -> None:
     here = Path(__file__).read_text() + (Path(__file__).parents[1] / "exporting/test_export.py").read_text()
     names = sorted(f.name for f in EXAMPLES.glob("*.py"))
-    assert len(names) == 11
+    assert len(names) == 12
     for name in names:
         assert f'"{name}"' in here, name
         module = (EXAMPLES / name).read_text()
@@ -66,6 +66,14 @@ def test_train_and_use(tmp_path: Path) -> None:
     episodes, mean = re.search(r"(\d+) episodes: mean return ([\d.]+)", said).groups()
     assert int(episodes) == 20
     assert float(mean) > 30  # random play gets 22
+
+
+@pytest.mark.slow
+def test_own_bonus(tmp_path: Path) -> None:
+    assert len((EXAMPLES / "own_bonus.py").read_text().splitlines()) < 60
+    said = script("own_bonus.py", tmp_path, "--total-steps", "2000", "--run", "one")
+    assert "the replay is identical: True" in said
+    assert load_config(tmp_path / "one" / "config.yaml").explore == "Bonus (given in Python)"
 
 
 @pytest.mark.slow

@@ -89,8 +89,8 @@ def _find_uncovered_option(run: Run, objects: UserObjects) -> str:
         return f"net.torso {run.net.torso}"
     if run.net.frozen:
         return "net.frozen"
-    if run.explore in ("rnd", "ucb"):
-        return f"explore {run.explore}"
+    if run.has_exploration_networks:
+        return "a custom exploration bonus" if run.has_own_bonus else f"explore {run.explore}"
     return _find_uncovered_head(run) or _find_uncovered_arithmetic(run)
 
 

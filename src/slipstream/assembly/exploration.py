@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 
 import numpy as np
@@ -20,10 +21,11 @@ from slipstream.experience.collector import count_stacked_frames
 from slipstream.exploration.action_noise import ActionNoise, CorrelatedNoise, EpsilonGreedy
 from slipstream.exploration.counts import Counts
 from slipstream.exploration.interface import Exploration, Sample
+from slipstream.exploration.own_bonus import OwnExploration
 from slipstream.exploration.rnd import RND
 from slipstream.exploration.rnd_inputs import InputStatistics
 from slipstream.exploration.state_hash import StateHash, is_discrete
-from slipstream.exploration.ucb import UCB
+from slipstream.exploration.ucb import UCB, IntrinsicUCB, OptimisticUCB
 from slipstream.nets import distributions
 
 
@@ -38,20 +40,29 @@ def make_exploration(run: Run, source: Described) -> Exploration:
         return Exploration()
     if env.team is not None or env.two_players:
         raise ConfigError(f"explore: {run.explore} needs a single-agent environment; it does not support {run.env}")
-    if run.explore == "ucb":
+    if run.has_own_bonus:
+        return OwnExploration(run.bonus, run.seed)
+    if run.has_q_ensemble:
         return UCB(env.head.outputs, run.bonus, [branch.start for branch in env.head.branches])
     width = int(np.prod(env.shape)) // count_stacked_frames(env, run.normalize_observations)
     if run.explore == "counts":
         pairs = algorithm.by_value and algorithm.REPLAY and algorithm.BONUS and env.head.kind == "categorical"
         actions = env.head.outputs if pairs else 0
         return Counts(env.encoder, width, run.bonus, actions, run.explore_until, run.total_steps, run.explore_ranges)
-    return RND(
-        run.bonus,
-        to_advantages=algorithm.BONUS,
-        workers=run.worker_count,
-        buckets=StateHash(env.encoder, width) if marks_revisits(run, env) else None,
-        inputs=None if run.normalize_observations else InputStatistics(env.shape, env.encoder.parts),
-    )
+    inputs = None if run.normalize_observations else InputStatistics(env.shape, env.encoder.parts)
+    if run.explore == "ucb":
+        kind = OptimisticUCB if run.adds_ucb_to_q_values and algorithm.BONUS else IntrinsicUCB
+        return kind(env.head, run.bonus, to_advantages=algorithm.BONUS, workers=run.worker_count, inputs=inputs)
+    buckets = StateHash(env.encoder, width) if marks_revisits(run, env) else None
+    return RND(run.bonus, to_advantages=algorithm.BONUS, workers=run.worker_count, buckets=buckets, inputs=inputs)
+
+
+def drop_exploration_networks(run: Run) -> Run:
+    """Return the options that describe the run's policy alone. Its weights are the first of the run's."""
+    if not run.has_exploration_networks:
+        return run
+    frozen = tuple(name for name in run.net.frozen if run.network or not name.startswith(("novelty", "ensemble")))
+    return replace(run, explore="none", net=replace(run.net, frozen=frozen))
 
 
 def make_sampler(run: Run, network: AnyNetwork, head: distributions.Head, envs: int) -> Sample:

@@ -33,6 +33,7 @@ from slipstream.experience.replay_buffer.shared_steps import find_shared_steps
 from slipstream.experience.replay_buffer.transforms import Transform
 from slipstream.experience.rollout_queue import RolloutQueue, RolloutRing
 from slipstream.experience.schedules import SCHEDULES
+from slipstream.exploration.interface import Predictor
 from slipstream.nets.distributions import log_prob
 from slipstream.rollout import Environment, Rollout, RolloutTransform, Shapes, allocate_aligned, get_rollout_shapes
 from slipstream.store.parameters import Store
@@ -169,10 +170,12 @@ def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment,
     """Make one of a worker's collectors; `number` distinguishes them."""
     run, network, envs = context.run, policy.network, env.copies * env.agents
     act, value = policy.flat.make_acting_functions()
-    if run.explore == "ucb" and not isinstance(network, TorchFree):  # the ensemble's members, too
+    if run.has_q_ensemble and not isinstance(network, TorchFree):  # the ensemble's members, too
         from slipstream.nets.torch_forward import make_torch_forward
 
         act = make_torch_forward(network, whole=True)[0]
+    if policy.exploration.has_loss and not isinstance(network, TorchFree):
+        act = policy.exploration.adapt_acting(act, cast(Predictor, network.novelty))
     key = (context.index, context.incarnation, *((number,) if number else ()))
     deferred = run.has_replay or needs_raw_observations(run)  # the learner normalizes
     head = get_head(run, env, network)
@@ -198,7 +201,7 @@ def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment,
     )
     if policy.lagrangian is not None:
         collector.objective = Penalties(policy.lagrangian, vars(env)["meter"], context.numbers, run.has_replay)
-    is_local = run.split.inference != "server" and run.explore != "ucb"
+    is_local = run.split.inference != "server"
     if is_local and not run.waits_or_is_expensive and CompiledSteps.covers(collector, network):
         collector.compiled = CompiledSteps(collector, cast(Compiled, network))
     return collector

@@ -7,7 +7,7 @@ from typing import Protocol
 
 import numpy as np
 
-from slipstream.rollout import Array, Drawn, MetricSink, Rollout
+from slipstream.rollout import Array, Drawn, Forward, MetricSink, Rollout
 from slipstream.twins import compiled_twin
 
 Sample = Callable[[Array, np.random.Generator, Array | None], Array]
@@ -15,10 +15,10 @@ Sample = Callable[[Array, np.random.Generator, Array | None], Array]
 
 
 class Predictor(Protocol):
-    """The networks of an exploration method; `nets.novelty.Novelty` describes the methods."""
+    """The networks of a method, in nets/novelty.py or nets/own/bonus.py. All arrays have equally many rows."""
 
-    def predict(self, seen: Array) -> tuple[Array, Array]: ...
-    def learn(self, seen: Array, target: Array, weight: Array) -> float: ...
+    def predict(self, **inputs: Array) -> list[Array]: ...
+    def learn(self, **data: Array) -> dict[str, float]: ...
 
 
 class ActionSelector:
@@ -64,6 +64,10 @@ class Exploration:
         """Make the selector for `[steps, envs]` rollouts. If `deferred`, the learner normalizes and adds the bonus."""
         return ActionSelector(sample)
 
+    def adapt_acting(self, act: Forward, networks: Predictor) -> Forward:
+        """Return the function whose outputs a collector selects actions from. Only one with `has_loss` is called."""
+        return act
+
     def reward_bonus(self, batch: Drawn) -> Array | None:
         """The bonus for a batch from the replay buffer, before it is normalized; it may set `batch.bonus` instead."""
         return None
@@ -78,3 +82,19 @@ class Exploration:
     def auxiliary_loss(self, data: dict[str, Array]) -> dict[str, float]:
         """Add the gradient of the method's loss on a part of the data from `before_update`, and return metrics."""
         return {}
+
+
+class LearnedExploration(Exploration):
+    """A method whose networks measure each batch before it is learned from, and learn beside the algorithm's loss."""
+
+    has_loss = True
+    networks: Predictor
+
+    def attach(self, predictor: Predictor) -> None:
+        """See `Exploration.attach`."""
+        self.networks = predictor
+
+    def auxiliary_loss(self, data: dict[str, Array]) -> dict[str, float]:
+        """See `Exploration.auxiliary_loss`."""
+        has_rows = any(len(array) for array in data.values())
+        return self.networks.learn(**data) if has_rows else {}

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from slipstream.exploration.interface import ActionSelector, Exploration, Predictor, Sample
+from slipstream.exploration.interface import ActionSelector, LearnedExploration, Sample
 from slipstream.exploration.rnd_inputs import InputStatistics
 from slipstream.exploration.state_hash import StateHash, Visits
 from slipstream.returns import gae
@@ -21,11 +21,8 @@ MEANS = 2  # the moving mean of errors, and that of 1, which corrects its bias
 WINDOW = 5_000  # observations in that mean
 
 
-class RND(Exploration):
+class RND(LearnedExploration):
     """Intrinsic rewards, and the loss of the predictor."""
-
-    has_loss = True
-    networks: Predictor
 
     def __init__(
         self,
@@ -55,10 +52,6 @@ class RND(Exploration):
         """See `Exploration.selector`."""
         return _Selector(sample, None if deferred else self.buckets, envs, self.size)
 
-    def attach(self, predictor: Predictor) -> None:
-        """See `Exploration.attach`."""
-        self.networks = predictor
-
     def reward(self, error: Array) -> Array:
         """The intrinsic rewards of prediction errors."""
         mean, one = self.means if self.means[1] > 0 else (float(error.mean()) if error.size else 1.0, 1.0)
@@ -66,40 +59,45 @@ class RND(Exploration):
 
     def before_update(self, experience: Rollout | Drawn, statistics: Array, metrics: MetricSink) -> dict[str, Array]:
         """See `Exploration.before_update`."""
+        inputs = self.prepare_inputs(experience, statistics)
+        error, value = self.networks.predict(**inputs)
         if isinstance(experience, Rollout):
-            obs = experience.observations()
-            obs = self._standardize_observations(obs.reshape(-1, *obs.shape[2:]), statistics)
-            error, reward, target, weight = self._reward_rollout(experience, obs)
+            error, reward, target, weight = self._reward_rollout(experience, error, value)
         else:
-            obs = self._standardize_observations(experience.flat_next_obs, statistics)
-            error, _ = self.networks.predict(obs)
             reward = self.reward(error)
             experience.reward += reward.reshape(experience.reward.shape)
-            target = weight = np.zeros(len(obs), np.float32)
+            target = weight = np.zeros(len(error), np.float32)
         if error.size:  # the store adds this to the means
             step = min(error.size / (error.size + WINDOW), self.largest_step)
             statistics[-MEANS:] = step * (np.array([error.mean(dtype=np.float64), 1.0]) - self.means)
         metrics.add("exploration_bonus", float(reward.mean()) if reward.size else 0.0)
-        return {"seen": obs, "target": target, "weight": weight}
+        return inputs | {"target": target, "weight": weight}
 
-    def auxiliary_loss(self, data: dict[str, Array]) -> dict[str, float]:
-        """See `Exploration.auxiliary_loss`."""
-        if not data or not len(data["seen"]):
-            return {}
-        return {"distillation_loss": self.networks.learn(data["seen"], data["target"], data["weight"])}
-
-    def _standardize_observations(self, obs: Array, statistics: Array) -> Array:
+    def prepare_inputs(self, experience: Rollout | Drawn, statistics: Array) -> dict[str, Array]:
+        """Gather and standardize the inputs of the networks, and write their moments into `statistics`."""
+        inputs = self.gather_inputs(experience)
         if self.inputs is not None:
-            obs, statistics[-self.size : -MEANS] = self.inputs.standardize(obs)
-        return obs
+            inputs["seen"], statistics[-self.size : -MEANS] = self.inputs.standardize(inputs["seen"])
+        return inputs
 
-    def _reward_rollout(self, r: Rollout, obs: Array) -> tuple[Array, Array, Array, Array]:
+    def gather_inputs(self, experience: Rollout | Drawn) -> dict[str, Array]:
+        """Return the inputs of the networks: a row for each observation of a rollout, or each step of a batch."""
+        if not isinstance(experience, Rollout):
+            return {"seen": experience.flat_next_obs}
+        obs = experience.observations()
+        return {"seen": obs.reshape(-1, *obs.shape[2:])}
+
+    def align_errors(self, r: Rollout, error: Array) -> tuple[Array, Array]:
+        """Return the error of each step, and whether it has one, from the errors `[T + 1, B]` of the inputs."""
+        return error[1:], r.valid & ~r.has_bootstrap  # else the next observation is of a new episode
+
+    def _reward_rollout(self, r: Rollout, error: Array, value: Array) -> tuple[Array, Array, Array, Array]:
         """Errors and rewards of the real transitions; targets and weights of the intrinsic value function."""
         T, B = r.valid.shape
-        error, value = (x.reshape(T + 1, B) for x in self.networks.predict(obs))
-        real = r.valid & ~r.has_bootstrap  # else the next observation is of a new episode
+        value = value.reshape(T + 1, B)
+        error, real = self.align_errors(r, error.reshape(T + 1, B))
         new = real if r.again is None else real & ~r.again
-        reward = np.where(new, self.reward(error[1:]), np.float32(0))
+        reward = np.where(new, self.reward(error), np.float32(0))
         never = np.zeros(real.shape, bool)
         advantage = gae(
             reward,
@@ -118,7 +116,7 @@ class RND(Exploration):
             r.reward += reward
         target, weight = np.zeros((T + 1, B), np.float32), np.zeros((T + 1, B), np.float32)
         target[:T], weight[:T] = advantage + value[:T], r.valid
-        return error[1:][real], reward[real], target.ravel(), weight.ravel()
+        return error[real], reward[real], target.ravel(), weight.ravel()
 
 
 class _Selector(ActionSelector):

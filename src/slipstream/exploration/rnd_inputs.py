@@ -9,7 +9,7 @@ import math
 
 import numpy as np
 
-from slipstream.nets.images import Parts
+from slipstream.nets.images import Parts, convert_to_floats
 from slipstream.rollout import Array
 from slipstream.store.running_stats import Vector, compute_moments, get_stats_size, merge
 
@@ -29,7 +29,7 @@ class InputStatistics:
 
     def standardize(self, obs: Array) -> tuple[Array, Vector]:
         """Standardize `obs [N, ...]` to float32 by statistics that include them, and return the batch's moments too."""
-        x = self._copy_as_floats(obs)
+        x = convert_to_floats(obs, self.parts).reshape(len(obs), self.features)
         batch = compute_moments(x[:: len(x) // MAX_ROWS + 1])
         total = self.pulled.copy()
         merge(total, batch)
@@ -40,11 +40,3 @@ class InputStatistics:
         x /= deviation.astype(np.float32)
         np.clip(x, -CLIP, CLIP, out=x)
         return x if self.parts else x.reshape(obs.shape), batch
-
-    def _copy_as_floats(self, obs: Array) -> Array:
-        """Copy observations as floats `[N, features]`."""
-        if self.parts is None:
-            return obs.reshape(len(obs), self.features).astype(np.float32)
-        at = 4 * self.parts.numbers
-        numbers = np.ascontiguousarray(obs[:, :at]).view(np.float32)
-        return np.concatenate([numbers, obs[:, at : at + self.features - self.parts.numbers]], 1, dtype=np.float32)

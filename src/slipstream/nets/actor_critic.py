@@ -38,7 +38,6 @@ class ActorCritic(Policy):
         critics: Critics,
         torso: Any = None,
         parts: Parts | None = None,
-        explore: str = "none",
     ) -> None:
         if net.core != "none":
             raise ConfigError(
@@ -51,7 +50,6 @@ class ActorCritic(Policy):
             )
         noise = net.log_std if critics.noise is None else math.log(max(critics.noise, 1e-20))
         super().__init__(shape, head, replace(net, critic="shared", log_std=noise), torso, parts=parts)
-        self.novelty = None  # placed after the critics, as actors do not need it
         del self.v  # the critics replace the value head
         self.critics = critics
         self.register_buffer("noise", None if self.log_std is None else self.log_std.detach().clone(), persistent=False)
@@ -67,7 +65,6 @@ class ActorCritic(Policy):
         activation = IN_TORCH[net.activation]
         self.categorical = CategoricalCritics(self._layers, critics.support, activation) if critics.support else None
         self.log_temperature = nn.Parameter(torch.zeros(())) if head.kind == "squashed" else None
-        self.novelty = self._make_novelty_networks(explore, parts)
 
     @property
     def deviations(self) -> Tensor | None:

@@ -7,7 +7,6 @@ import math
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
-from functools import partial
 from typing import Any
 
 import numpy as np
@@ -23,7 +22,6 @@ from slipstream.nets.cores import LSTM, Attention
 from slipstream.nets.distributions import Head
 from slipstream.nets.frozen import set_module_mode
 from slipstream.nets.images import Parts, is_large_image
-from slipstream.nets.novelty import Members, Novelty
 from slipstream.nets.pieces import GAINS, Piece, lay_out_parameters
 from slipstream.nets.tables import Tables
 from slipstream.nets.torso_state import prepare_torso
@@ -46,6 +44,9 @@ class Policy(nn.Module):
     """
 
     ties: Tensor | None
+    # An exploration method may add one of these, after all other parameters. A loaded policy has neither.
+    ensemble: nn.Module | None
+    novelty: nn.Module | None
     auxiliary_losses: list[Tensor] | None = None
 
     def __init__(
@@ -57,15 +58,13 @@ class Policy(nn.Module):
         own: int = 0,
         quantiles: int = 0,
         parts: Parts | None = None,
-        explore: str = "none",
         tables: Tables | None = None,
     ) -> None:
         """Build the network for observations of `shape`; `torso` overrides `net.torso` by a callable.
 
         `own`: with `net.critic: central`, the number of features that the actor sees; the critic sees all. `quantiles`:
         how many of each action's return are learned besides its value, see `quantile_values` of heads.py. `parts`: the
-        layout of an observation that mixes vectors and images. `explore`: the exploration network: `rnd`, `ucb`.
-        `tables`: those of an observation, for the torso `table`.
+        layout of an observation that mixes vectors and images. `tables`: an observation's, for the torso `table`.
         """
         super().__init__()
         self.shape, self.head, self.net = shape, head, net
@@ -93,8 +92,7 @@ class Policy(nn.Module):
         self.register_buffer("ties", None if ties is None else torch.from_numpy(ties), persistent=False)
         deviations = head.deviations if ties is None else len(ties)
         self.log_std = nn.Parameter(torch.full((deviations,), net.log_std)) if deviations else None
-        self.ensemble = Members(features, head.outputs, self._make_auxiliary_torso(parts)) if explore == "ucb" else None
-        self.novelty = self._make_novelty_networks(explore, parts)
+        self.ensemble = self.novelty = None
 
     def _make_head(self, features: int, repeats: int) -> Any:
         if isinstance(self.torso, TorsoModule) and (own := self.torso.make_head(repeats)) is not None:
@@ -108,19 +106,6 @@ class Policy(nn.Module):
             self.pi.bias[: self.head.choices] *= factor
         else:
             self.pi.scale_logits(self.head.choices, factor)
-
-    def _make_auxiliary_torso(self, parts: Parts | None, standardized: bool = False) -> Any:
-        """A small torso for the same observations; `standardized`: they come as floats of mean 0, images too."""
-        net = replace(self.net, torso="auto", tables=(), hidden=(128,), activation="relu")
-        torso = make_torso(
-            self.shape, replace(net, centre=False, background=False) if standardized else net, None, parts
-        )
-        if isinstance(torso, Joined):
-            torso.standardized = standardized
-        return torso
-
-    def _make_novelty_networks(self, explore: str, parts: Parts | None) -> Novelty | None:
-        return Novelty(partial(self._make_auxiliary_torso, parts, True)) if explore == "rnd" else None
 
     @property
     def own_torso(self) -> bool:
@@ -298,7 +283,7 @@ def _import_torso(name: str) -> Callable[..., Any]:
     return factory
 
 
-def initialize(policy: Policy, seed: int) -> None:
+def initialize(policy: nn.Module, seed: int) -> None:
     """Orthogonal weights, zero biases: gain sqrt(2) in torsos, 0.01 for the policy, 1 for the value.
 
     (Detail 2 of Huang et al. 2022, "The 37 implementation details of PPO".) Parameters of a torso of
@@ -308,7 +293,7 @@ def initialize(policy: Policy, seed: int) -> None:
     plain = isinstance(policy.torso, TorsoModule)
     for name, p in policy.named_parameters():
         part = name.partition(".")[0]
-        ours = part in GAINS or (plain and "torso." in name)
+        ours = part in GAINS or (plain and "torso." in name and not name.startswith("novelty.bonus."))
         if not ours or "norm." in name or name.endswith(("distance", "background")):
             continue
         with torch.no_grad():

@@ -19,7 +19,6 @@ from slipstream.exploration.interface import Predictor
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.buffers import gather_roles
 from slipstream.nets.device import DeviceCopy, check_views, find_device
-from slipstream.nets.frozen import is_frozen
 from slipstream.nets.multi_policy import MultiPolicy, Network
 from slipstream.nets.precision import configure
 from slipstream.nets.tensors import Tensors, Terms, convert_to_tensors
@@ -48,7 +47,8 @@ class Backward:
         target_version: Callable[[], int] = lambda: -1,
     ) -> None:
         """`target_version()` is the update at which the target network last changed, or -1 if that is unknown."""
-        if is_frozen(policy):
+        own = (p for name, p in policy.named_parameters() if not name.startswith(("novelty.", "ensemble.")))
+        if not any(parameter.requires_grad for parameter in own):
             raise ConfigError("net.frozen: all parameters are frozen, so there is nothing to train")
         self.policy = policy
         self.run = run
@@ -82,7 +82,7 @@ class Backward:
         return self.twins[-1].network
 
     def get_predictor(self) -> Predictor:
-        """Return the learning network's part for RND."""
+        """Return the learning network's part for exploration."""
         return cast(Predictor, self.networks[0].novelty)
 
     def training_mode(self, *key: int) -> AbstractContextManager[None]:
