@@ -12,7 +12,7 @@ import pytest
 import torch
 
 import slipstream as ss
-from slipstream.exploration.ucb import IntrinsicUCB, OptimisticUCB, count_action_features, encode_actions
+from slipstream.exploration.ucb import EnsembleUCB, count_action_features, encode_actions
 from slipstream.nets.distributions import Head
 from slipstream.nets.novelty import Uncertainty
 from slipstream.nets.policy import initialize
@@ -49,7 +49,7 @@ def test_the_advantage_of_an_untried_action_and_of_the_way_to_it_rises() -> None
     obs = STATES[[[0, 0], [1, 1], [2, 2], [0, 0]]]
     action = np.array([[0, 0], [0, 0], [0, 1]])
     rollout = Rollout(obs, action, zeros.copy(), no, no, ~no, np.zeros((4, 2), bool), zeros, no, zeros[:2, :0])
-    method = IntrinsicUCB(CHOICE, 1.0, to_advantages=True)
+    method = EnsembleUCB(CHOICE, 1.0, "advantages")
     method.attach(make_trained_uncertainty())
     data = method.before_update(rollout, np.zeros(method.size), NamedNumbers())
     assert rollout.bonus is not None
@@ -59,7 +59,7 @@ def test_the_advantage_of_an_untried_action_and_of_the_way_to_it_rises() -> None
 
 
 def test_q_values_are_optimistic_about_untried_actions_in_acting_and_in_targets() -> None:
-    networks, method = make_trained_uncertainty(), OptimisticUCB(CHOICE, 2.0, to_advantages=True)
+    networks, method = make_trained_uncertainty(), EnsembleUCB(CHOICE, 2.0, "q_values")
     method.attach(networks)
     q, ones = np.ones((3, 2), np.float32), np.ones(3, np.float32)
     act = method.adapt_acting(lambda obs, state, starts: (q, state), networks)

@@ -25,7 +25,7 @@ from slipstream.exploration.own_bonus import OwnExploration
 from slipstream.exploration.rnd import RND
 from slipstream.exploration.rnd_inputs import InputStatistics
 from slipstream.exploration.state_hash import StateHash, is_discrete
-from slipstream.exploration.ucb import UCB, IntrinsicUCB, OptimisticUCB
+from slipstream.exploration.ucb import UCB, AddedTo, EnsembleUCB
 from slipstream.nets import distributions
 
 
@@ -51,10 +51,15 @@ def make_exploration(run: Run, source: Described) -> Exploration:
         return Counts(env.encoder, width, run.bonus, actions, run.explore_until, run.total_steps, run.explore_ranges)
     inputs = None if run.normalize_observations else InputStatistics(env.shape, env.encoder.parts)
     if run.explore == "ucb":
-        kind = OptimisticUCB if run.adds_ucb_to_q_values and algorithm.BONUS else IntrinsicUCB
-        return kind(env.head, run.bonus, to_advantages=algorithm.BONUS, workers=run.worker_count, inputs=inputs)
+        return EnsembleUCB(env.head, run.bonus, _choose_use_of_ucb(run), inputs)
     buckets = StateHash(env.encoder, width) if marks_revisits(run, env) else None
     return RND(run.bonus, to_advantages=algorithm.BONUS, workers=run.worker_count, buckets=buckets, inputs=inputs)
+
+
+def _choose_use_of_ucb(run: Run) -> AddedTo:
+    if not run.traits.BONUS:
+        return "rewards"
+    return "q_values" if run.adds_ucb_to_q_values else "advantages"
 
 
 def drop_exploration_networks(run: Run) -> Run:

@@ -14,7 +14,7 @@ from typing import Any, Literal
 from slipstream.config.argument_values import are_same
 from slipstream.config.contracts import Algorithm, UpdateRule
 from slipstream.config.declarations import excludes, option, requires
-from slipstream.config.exploration import OWN_WEIGHT, WEIGHTS
+from slipstream.config.exploration import OWN_BONUS, OWN_WEIGHT, WEIGHTS
 from slipstream.config.options import FLAT_AGENTS, ONE_MACHINE, Chain
 from slipstream.config.options import Hierarchy as Hierarchy
 from slipstream.config.options import Limits as Limits
@@ -616,12 +616,12 @@ class Run:
     @property
     def has_own_bonus(self) -> bool:
         """Whether `explore` names code of the user's."""
-        return self.explore not in WEIGHTS
+        return bool(OWN_BONUS.fullmatch(self.explore))
 
     @property
     def has_exploration_networks(self) -> bool:
         """Whether the exploration method brings networks, whose weights follow the policy's."""
-        return self.explore not in ("none", "counts")
+        return self.explore in ("rnd", "ucb") or self.has_own_bonus
 
     @property
     def adds_ucb_to_q_values(self) -> bool:

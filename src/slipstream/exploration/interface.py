@@ -26,8 +26,10 @@ class ActionSelector:
 
     marks_revisits = False  # whether it fills `Rollout.again`
 
-    def __init__(self, sample: Sample) -> None:
+    def __init__(self, sample: Sample, size: int = 0) -> None:
+        """`size` is that of the method's shared state."""
         self.sample = sample
+        self.size = size
 
     @compiled_twin("experience/compiled_steps.py")
     def select(self, t: int, params: Array, obs: Array, rng: np.random.Generator, mask: Array | None) -> Array:
@@ -36,7 +38,7 @@ class ActionSelector:
 
     def after_rollout(self, rollout: Rollout, obs: Array, metrics: MetricSink) -> Array:
         """Add bonuses to a finished rollout; returns its addition to the shared state. `obs` is `[T + 1, B, ...]`."""
-        return np.zeros(0)
+        return np.zeros(self.size)
 
     def save(self) -> dict[str, Array]:
         """The state of open episodes, for a checkpoint."""
@@ -51,6 +53,7 @@ class Exploration:
 
     sizes: tuple[int, ...] = ()  # of the parts of the shared state, as `merge_each` takes them
     has_loss = False  # whether it trains a network of its own
+    networks: Predictor  # see `attach`
 
     @property
     def size(self) -> int:
@@ -62,7 +65,7 @@ class Exploration:
 
     def selector(self, sample: Sample, steps: int, envs: int, deferred: bool) -> ActionSelector:
         """Make the selector for `[steps, envs]` rollouts. If `deferred`, the learner normalizes and adds the bonus."""
-        return ActionSelector(sample)
+        return ActionSelector(sample, self.size)
 
     def adapt_acting(self, act: Forward, networks: Predictor) -> Forward:
         """Return the function whose outputs a collector selects actions from. Only one with `has_loss` is called."""
@@ -74,6 +77,7 @@ class Exploration:
 
     def attach(self, predictor: Predictor) -> None:
         """Attach the network that the method trains. Only a method with `has_loss` is called."""
+        self.networks = predictor
 
     def before_update(self, experience: Rollout | Drawn, statistics: Array, metrics: MetricSink) -> dict[str, Array]:
         """Add intrinsic rewards, update the end of `statistics`, and return the data of the loss, if `has_loss`."""
@@ -81,20 +85,5 @@ class Exploration:
 
     def auxiliary_loss(self, data: dict[str, Array]) -> dict[str, float]:
         """Add the gradient of the method's loss on a part of the data from `before_update`, and return metrics."""
-        return {}
-
-
-class LearnedExploration(Exploration):
-    """A method whose networks measure each batch before it is learned from, and learn beside the algorithm's loss."""
-
-    has_loss = True
-    networks: Predictor
-
-    def attach(self, predictor: Predictor) -> None:
-        """See `Exploration.attach`."""
-        self.networks = predictor
-
-    def auxiliary_loss(self, data: dict[str, Array]) -> dict[str, float]:
-        """See `Exploration.auxiliary_loss`."""
         has_rows = any(len(array) for array in data.values())
         return self.networks.learn(**data) if has_rows else {}

@@ -7,12 +7,14 @@ from zlib import crc32
 import numpy as np
 
 from slipstream.errors import ConfigError
-from slipstream.exploration.interface import LearnedExploration
+from slipstream.exploration.interface import Exploration
 from slipstream.rollout import Array, Drawn, MetricSink, Rollout, Sequences
 
 
-class OwnExploration(LearnedExploration):
+class OwnExploration(Exploration):
     """Its state is in its networks alone."""
+
+    has_loss = True
 
     def __init__(self, weight: float, seed: int) -> None:
         self.weight = np.float32(weight)

@@ -9,20 +9,21 @@ from __future__ import annotations
 
 import numpy as np
 
-from slipstream.exploration.interface import ActionSelector, LearnedExploration, Sample
+from slipstream.exploration.interface import ActionSelector, Exploration, Sample
+from slipstream.exploration.intrinsic_returns import GAMMA, add_intrinsic_rewards
 from slipstream.exploration.rnd_inputs import InputStatistics
 from slipstream.exploration.state_hash import StateHash, Visits
-from slipstream.returns import gae
 from slipstream.rollout import Array, Drawn, MetricSink, Rollout
 
-GAMMA, LAMBDA = 0.99, 0.95  # of intrinsic rewards, which are not episodic
 SCALE = float(np.sqrt(1 - GAMMA**2))  # gives intrinsic returns a standard deviation of about 1
 MEANS = 2  # the moving mean of errors, and that of 1, which corrects its bias
 WINDOW = 5_000  # observations in that mean
 
 
-class RND(LearnedExploration):
+class RND(Exploration):
     """Intrinsic rewards, and the loss of the predictor."""
+
+    has_loss = True
 
     def __init__(
         self,
@@ -59,70 +60,41 @@ class RND(LearnedExploration):
 
     def before_update(self, experience: Rollout | Drawn, statistics: Array, metrics: MetricSink) -> dict[str, Array]:
         """See `Exploration.before_update`."""
-        inputs = self.prepare_inputs(experience, statistics)
-        error, value = self.networks.predict(**inputs)
         if isinstance(experience, Rollout):
-            error, reward, target, weight = self._reward_rollout(experience, error, value)
+            obs = experience.observations()
+            obs = self._standardize_observations(obs.reshape(-1, *obs.shape[2:]), statistics)
+            error, reward, target, weight = self._reward_rollout(experience, obs)
         else:
+            obs = self._standardize_observations(experience.flat_next_obs, statistics)
+            error, _ = self.networks.predict(seen=obs)
             reward = self.reward(error)
             experience.reward += reward.reshape(experience.reward.shape)
-            target = weight = np.zeros(len(error), np.float32)
+            target = weight = np.zeros(len(obs), np.float32)
         if error.size:  # the store adds this to the means
             step = min(error.size / (error.size + WINDOW), self.largest_step)
             statistics[-MEANS:] = step * (np.array([error.mean(dtype=np.float64), 1.0]) - self.means)
         metrics.add("exploration_bonus", float(reward.mean()) if reward.size else 0.0)
-        return inputs | {"target": target, "weight": weight}
+        return {"seen": obs, "target": target, "weight": weight}
 
-    def prepare_inputs(self, experience: Rollout | Drawn, statistics: Array) -> dict[str, Array]:
-        """Gather and standardize the inputs of the networks, and write their moments into `statistics`."""
-        inputs = self.gather_inputs(experience)
+    def _standardize_observations(self, obs: Array, statistics: Array) -> Array:
         if self.inputs is not None:
-            inputs["seen"], statistics[-self.size : -MEANS] = self.inputs.standardize(inputs["seen"])
-        return inputs
+            obs, statistics[-self.size : -MEANS] = self.inputs.standardize(obs)
+        return obs
 
-    def gather_inputs(self, experience: Rollout | Drawn) -> dict[str, Array]:
-        """Return the inputs of the networks: a row for each observation of a rollout, or each step of a batch."""
-        if not isinstance(experience, Rollout):
-            return {"seen": experience.flat_next_obs}
-        obs = experience.observations()
-        return {"seen": obs.reshape(-1, *obs.shape[2:])}
-
-    def align_errors(self, r: Rollout, error: Array) -> tuple[Array, Array]:
-        """Return the error of each step, and whether it has one, from the errors `[T + 1, B]` of the inputs."""
-        return error[1:], r.valid & ~r.has_bootstrap  # else the next observation is of a new episode
-
-    def _reward_rollout(self, r: Rollout, error: Array, value: Array) -> tuple[Array, Array, Array, Array]:
+    def _reward_rollout(self, r: Rollout, obs: Array) -> tuple[Array, Array, Array, Array]:
         """Errors and rewards of the real transitions; targets and weights of the intrinsic value function."""
         T, B = r.valid.shape
-        value = value.reshape(T + 1, B)
-        error, real = self.align_errors(r, error.reshape(T + 1, B))
+        error, value = (x.reshape(T + 1, B) for x in self.networks.predict(seen=obs))
+        real = r.valid & ~r.has_bootstrap  # else the next observation is of a new episode
         new = real if r.again is None else real & ~r.again
-        reward = np.where(new, self.reward(error), np.float32(0))
-        never = np.zeros(real.shape, bool)
-        advantage = gae(
-            reward,
-            value,
-            terminated=never,
-            truncated=never,
-            valid=~never,
-            bootstrap=np.zeros_like(reward),
-            has_bootstrap=never,
-            gamma=GAMMA,
-            lam=LAMBDA,
-        )
-        if self.to_advantages:
-            r.bonus = advantage
-        else:
-            r.reward += reward
-        target, weight = np.zeros((T + 1, B), np.float32), np.zeros((T + 1, B), np.float32)
-        target[:T], weight[:T] = advantage + value[:T], r.valid
-        return error[real], reward[real], target.ravel(), weight.ravel()
+        reward = np.where(new, self.reward(error[1:]), np.float32(0))
+        return error[1:][real], reward[real], *add_intrinsic_rewards(r, reward, value, self.to_advantages)
 
 
 class _Selector(ActionSelector):
     def __init__(self, sample: Sample, buckets: StateHash | None, envs: int, size: int) -> None:
-        super().__init__(sample)
-        self.buckets, self.size, self.marks_revisits = buckets, size, buckets is not None
+        super().__init__(sample, size)
+        self.buckets, self.marks_revisits = buckets, buckets is not None
         self.visits = Visits(envs, 0 if buckets is None else buckets.size)
 
     def after_rollout(self, rollout: Rollout, obs: Array, metrics: MetricSink) -> Array:

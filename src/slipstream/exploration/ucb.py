@@ -8,15 +8,17 @@ policy, so there it is an intrinsic reward, whose return is added to the advanta
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Literal
 
 import numpy as np
 
 from slipstream.exploration.interface import ActionSelector, Exploration, Predictor, Sample
-from slipstream.exploration.rnd import RND
+from slipstream.exploration.intrinsic_returns import add_intrinsic_rewards
 from slipstream.exploration.rnd_inputs import InputStatistics
 from slipstream.nets.distributions import Head
 from slipstream.rollout import Array, Drawn, Forward, MetricSink, Rollout, Sequences
 
+AddedTo = Literal["advantages", "q_values", "rewards"]
 KNOTS = np.linspace(-1, 1, 5)  # of a continuous action; its uncertainty is interpolated between them
 
 
@@ -33,40 +35,27 @@ class UCB(Exploration):
         return _Selector(sample, self)
 
 
-class IntrinsicUCB(RND):
-    """The intrinsic reward of a step is the ensemble's standard deviation about its action."""
+class EnsembleUCB(Exploration):
+    """The bonus comes from an ensemble beside the policy, so it suits any network; see `nets.novelty.Uncertainty`."""
 
-    def __init__(
-        self, head: Head, bonus: float, *, to_advantages: bool, workers: int = 1, inputs: InputStatistics | None = None
-    ) -> None:
-        super().__init__(bonus, to_advantages=to_advantages, workers=workers, inputs=inputs)
+    has_loss = True
+
+    def __init__(self, head: Head, weight: float, added_to: AddedTo, inputs: InputStatistics | None = None) -> None:
+        """`inputs` standardizes observations.
+
+        Q-values get the bonus in acting and in their targets, which lead the agent to uncertain actions in other states
+        (Rashid et al. 2020, arXiv 2002.12174).
+        """
         self.head = head
+        self.weight = np.float32(weight)
+        self.added_to = added_to
+        self.inputs = inputs
+        self.sizes = () if inputs is None else (inputs.size,)
 
-    def reward(self, error: Array) -> Array:
-        """The intrinsic rewards of variances."""
-        return np.asarray(self.bonus * np.sqrt(error), np.float32)
-
-    def gather_inputs(self, experience: Rollout | Drawn) -> dict[str, Array]:
-        """See `RND.gather_inputs`. A row in which no action was taken has no features of one."""
-        action = experience.action.reshape(experience.reward.size, -1)
-        taken = encode_actions(self.head, action)
-        if isinstance(experience, Rollout | Sequences):
-            taken *= experience.valid.reshape(-1, 1)
-        if not isinstance(experience, Rollout):
-            return {"seen": experience.flat_obs, "taken": taken}
-        after = np.zeros((experience.valid.shape[1], taken.shape[1]), np.float32)
-        return super().gather_inputs(experience) | {"taken": np.concatenate([taken, after])}
-
-    def align_errors(self, r: Rollout, error: Array) -> tuple[Array, Array]:
-        """See `RND.align_errors`."""
-        return error[:-1], r.valid
-
-
-class OptimisticUCB(IntrinsicUCB):
-    """Adds the standard deviation about each action to the Q-values of any network, in acting and in the targets.
-
-    The targets lead the agent to uncertain actions in other states (Rashid et al. 2020, arXiv 2002.12174).
-    """
+    def use(self, shared: Array) -> None:
+        """See `Exploration.use`."""
+        if self.inputs is not None:
+            self.inputs.pulled = shared
 
     def adapt_acting(self, act: Forward, networks: Predictor) -> Forward:
         """See `Exploration.adapt_acting`."""
@@ -75,21 +64,42 @@ class OptimisticUCB(IntrinsicUCB):
             q, state = act(obs, state, starts)
             return q + self._compute_optimism(networks, obs), state
 
-        return act_optimistically
+        return act_optimistically if self.added_to == "q_values" else act
 
     def before_update(self, experience: Rollout | Drawn, statistics: Array, metrics: MetricSink) -> dict[str, Array]:
         """See `Exploration.before_update`."""
+        seen, taken = self._gather_inputs(experience)
+        if self.inputs is not None:
+            seen, statistics[-self.size :] = self.inputs.standardize(seen)
+        target = weight = np.zeros(len(seen), np.float32)
         if isinstance(experience, Rollout):
-            return super().before_update(experience, statistics, metrics)
-        experience.bonus = self._compute_optimism(self.networks, experience.flat_next_obs)
-        metrics.add("exploration_bonus", float(experience.bonus.mean()))
-        inputs = self.prepare_inputs(experience, statistics)
-        unused = np.zeros(len(inputs["seen"]), np.float32)  # the Q-values take the place of intrinsic values
-        return inputs | {"target": unused, "weight": unused}
+            columns = experience.valid.shape[1]
+            variance, value = (x.reshape(-1, columns) for x in self.networks.predict(seen=seen, taken=taken))
+            bonus = self.weight * np.sqrt(variance[:-1])
+            target, weight = add_intrinsic_rewards(experience, bonus, value, self.added_to == "advantages")
+            bonus = bonus[experience.valid]
+        elif self.added_to == "q_values":
+            bonus = experience.bonus = self._compute_optimism(self.networks, experience.flat_next_obs)
+        else:
+            bonus = self.weight * np.sqrt(self.networks.predict(seen=seen, taken=taken)[0])
+            experience.reward += bonus.reshape(experience.reward.shape)
+        metrics.add("exploration_bonus", float(bonus.mean()))
+        return {"seen": seen, "taken": taken, "target": target, "weight": weight}
+
+    def _gather_inputs(self, experience: Rollout | Drawn) -> tuple[Array, Array]:
+        """Return observations, and the features of their actions. These are 0 where none was taken."""
+        taken = encode_actions(self.head, experience.action.reshape(experience.reward.size, -1))
+        if isinstance(experience, Rollout | Sequences):
+            taken *= experience.valid.reshape(-1, 1)
+        if not isinstance(experience, Rollout):
+            return experience.flat_obs, taken
+        obs = experience.observations()
+        return obs.reshape(-1, *obs.shape[2:]), np.pad(taken, [(0, obs.shape[1]), (0, 0)])
 
     def _compute_optimism(self, networks: Predictor, obs: Array) -> Array:
+        """Compute the bonus of each discrete action, `[N, actions]`."""
         seen = obs if self.inputs is None else self.inputs.standardize(obs)[0]
-        return self.reward(networks.predict(seen=seen)[0])
+        return np.asarray(self.weight * np.sqrt(networks.predict(seen=seen)[0]))
 
 
 def count_action_features(head: Head) -> int:
