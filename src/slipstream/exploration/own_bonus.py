@@ -26,7 +26,7 @@ class OwnExploration(Exploration):
         action = transitions["action"]
         if not len(action):
             return {}
-        entropy = np.random.SeedSequence([self.seed, experience.version, crc32(action)])
+        entropy = np.random.SeedSequence([self.seed, experience.version, crc32(action.tobytes())])
         transitions["key"] = entropy.generate_state(len(action)).astype(np.int64)
         (bonus,) = self.networks.predict(**transitions)
         if not np.isfinite(bonus).all() and all(np.isfinite(array).all() for array in transitions.values()):

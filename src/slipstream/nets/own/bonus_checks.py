@@ -48,7 +48,7 @@ def _draw_transitions(env: Spaces) -> dict[str, Array]:
     rng = np.random.default_rng(0)
     columns = [rng.integers(size, size=ROWS) if head.choices else rng.uniform(-1, 1, ROWS) for size in head.sizes]
     columns += [rng.uniform(-1, 1, ROWS) for _ in range(head.numbers)]
-    action = np.stack(columns, 1).reshape(ROWS, *head.action_shape).astype(head.action_dtype)
+    action: Array = np.stack(columns, 1).reshape(ROWS, *head.action_shape).astype(head.action_dtype)
     return {"obs": obs[:-1], "action": action, "next_obs": obs[1:], "key": np.arange(ROWS)}
 
 
