@@ -146,6 +146,7 @@ def write_typed_options() -> str:
         "base": "object",
         "network": "object",
         "forward": "object",
+        "explore": "object",
         "against": "object",
         "scenarios": "object",
         "config": "str | PathLike[str]",

@@ -12,6 +12,7 @@ from slipstream.cli.parsing import parse_options
 from slipstream.cli.train_options import parse_train_arguments
 from slipstream.cli.words import join_list, split_list
 from slipstream.config.argument_types import Argument
+from slipstream.config.exploration import OWN_BONUS
 from slipstream.config.registry import normalize_component
 from slipstream.config.values import Json, coerce
 from slipstream.errors import ConfigError
@@ -32,6 +33,10 @@ def _join_built_in_names(words: list[str], flag: str) -> str:
     return join_list(words, flag).lower()
 
 
+def _join_exploration_methods(words: list[str], flag: str) -> str:
+    return ",".join(entry if OWN_BONUS.fullmatch(entry) else entry.lower() for entry in split_list(words))
+
+
 def _join_compressions(words: list[str], flag: str) -> str:
     entries = [entry.replace("+", ",") for entry in split_list(words)]  # in a grid, + stands for a spec's comma
     return ",".join(normalize_component("compress", entry).replace(",", "+") for entry in entries)
@@ -47,7 +52,7 @@ class Compare(CompareOptions):
     algos: Annotated[str, Argument("NAME", "+", _join_built_in_names)]
     updates: Annotated[str, Argument("RULE", "+", _join_built_in_names)]
     compress: Annotated[str, Argument("SPEC", "+", _join_compressions)]
-    explore: Annotated[str, Argument("NAME", "+", _join_built_in_names)]
+    explore: Annotated[str, Argument("NAME", "+", _join_exploration_methods)]
     seeds: Annotated[int, Argument("INT", "+", _count_seeds)]
     """The number of seeds of each cell, or the seeds from 0 on: 3 is the same as 0,1,2."""
 
