@@ -1,0 +1,1 @@
+"""Whether each method learns with the user's network."""
