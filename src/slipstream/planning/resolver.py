@@ -72,9 +72,17 @@ def resolve(request: Request, access: Access, facts: Facts | None, machine: Mach
         plan = _ignore_redundant_options(blank, stated, plan)
     if access.own_torso:
         plan = _adopt_own_code(plan)
-    if plan.run.has_own_bonus and plan.run.n_step > 1 and request.config is None and "algo.n_step" not in stated:
-        plan = replace(plan, run=replace(plan.run, algo=replace(plan.run.algo, n_step=1)))  # it is of single steps
+    if request.config is None and "algo.n_step" not in stated:
+        plan = replace(plan, run=_shorten_returns(plan.run))
     return _record_stated_origins(plan)
+
+
+def _shorten_returns(run: Run) -> Run:
+    """A bonus of the user's is of single steps. Longer returns also skip the actions that UCB is optimistic about."""
+    is_optimistic = run.adds_ucb_to_q_values and not run.has_q_ensemble
+    if run.n_step > 1 and (run.has_own_bonus or is_optimistic):
+        return replace(run, algo=replace(run.algo, n_step=1))
+    return run
 
 
 def _adopt_own_code(plan: Plan) -> Plan:
