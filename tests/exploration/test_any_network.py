@@ -25,6 +25,7 @@ CHOICE = Head("categorical", (2,))
 STATES = np.eye(6, dtype=np.float32)
 TINY = {"workers": 1, "copies": 2, "backend": "thread", "verdict": False, "show": "none", "limits.max_restarts": 0}
 REPLAY = {"replay.start": 100, "replay.batch": 16, "replay.updates_per_step": 0.1}
+SEQUENCES = {"replay.batch": 64, "replay.sequence": 4, "replay.burn_in": 1}
 PPO = {"algorithm": "ppo", "algo.rollout_steps": 32, "algo.epochs": 2, "algo.minibatches": 2}
 PAIR = {"actor": own_networks.GaussianActor, "critic": own_networks.Critic}
 
@@ -96,7 +97,7 @@ def list_further_weights(run: ss.Result) -> list[str]:
     "options",
     [
         {"algorithm": "a3c", "explore": "ucb", "network": own_networks.WithCell},
-        {"algorithm": "dqn", "explore": "ucb", "network": own_networks.RecurrentQ, **REPLAY},
+        {"algorithm": "dqn", "explore": "ucb", "network": own_networks.RecurrentQ, **REPLAY, **SEQUENCES},
         {"explore": "rnd", "network": own_networks.Shared, **PPO},
         *(
             pytest.param(options, marks=pytest.mark.slow)

@@ -30,6 +30,7 @@ EXAMPLE = Path(__file__).parents[2] / "examples" / "own_bonus.py"
 TINY = {"workers": 1, "copies": 2, "backend": "thread", "verdict": False, "show": "none", "limits.max_restarts": 0}
 PPO = {"algorithm": "ppo", "algo.rollout_steps": 32, "algo.epochs": 2, "algo.minibatches": 2}
 DQN = {"algorithm": "dqn", "replay.start": 100, "replay.batch": 16, "replay.updates_per_step": 0.1}
+SEQUENCES = {"replay.batch": 64, "replay.sequence": 4, "replay.burn_in": 1}
 SPACES = describe_spaces(gym.make("CartPole-v1"))
 CALLS: list[int] = []
 
@@ -134,7 +135,7 @@ def read_bonus_weights(run: ss.Result) -> Any:
     "options",
     [
         PPO,
-        {"network": own_networks.RecurrentQ, **DQN},
+        {"network": own_networks.RecurrentQ, **DQN, **SEQUENCES},
         pytest.param({"algorithm": "a3c", "workers": 2, "backend": "process"}, marks=pytest.mark.slow),
         pytest.param({"algorithm": "impala", "network": own_networks.WithCell}, marks=pytest.mark.slow),
         pytest.param({**DQN, "algorithm": "sac", "env": "Pendulum-v1"}, marks=pytest.mark.slow),
