@@ -34,7 +34,7 @@ ROWS = {  # the algorithm, the task, the step limit and the methods
     "a3c": ("a3c", "maze", 60_000, ("none", "ucb", "rnd")),
     "ppo": ("ppo", "maze", 30_000, ("none", "ucb", "rnd")),
     "dqn-ucb": ("dqn", "deep sea", 8_000, ("none", "ucb")),
-    "dqn-rnd": ("dqn", "maze", 20_000, ("none", "rnd")),
+    "dqn-rnd": ("dqn", "maze", 40_000, ("none", "rnd")),
 }
 TARGET = 0.9
 
