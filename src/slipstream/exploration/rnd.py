@@ -9,13 +9,12 @@ from __future__ import annotations
 
 import numpy as np
 
-from slipstream.exploration.interface import ActionSelector, Exploration, Predictor, Sample
+from slipstream.exploration.interface import ActionSelector, Exploration, Sample
+from slipstream.exploration.intrinsic_returns import GAMMA, add_intrinsic_rewards
 from slipstream.exploration.rnd_inputs import InputStatistics
 from slipstream.exploration.state_hash import StateHash, Visits
-from slipstream.returns import gae
 from slipstream.rollout import Array, Drawn, MetricSink, Rollout
 
-GAMMA, LAMBDA = 0.99, 0.95  # of intrinsic rewards, which are not episodic
 SCALE = float(np.sqrt(1 - GAMMA**2))  # gives intrinsic returns a standard deviation of about 1
 MEANS = 2  # the moving mean of errors, and that of 1, which corrects its bias
 WINDOW = 5_000  # observations in that mean
@@ -25,7 +24,6 @@ class RND(Exploration):
     """Intrinsic rewards, and the loss of the predictor."""
 
     has_loss = True
-    networks: Predictor
 
     def __init__(
         self,
@@ -55,10 +53,6 @@ class RND(Exploration):
         """See `Exploration.selector`."""
         return _Selector(sample, None if deferred else self.buckets, envs, self.size)
 
-    def attach(self, predictor: Predictor) -> None:
-        """See `Exploration.attach`."""
-        self.networks = predictor
-
     def reward(self, error: Array) -> Array:
         """The intrinsic rewards of prediction errors."""
         mean, one = self.means if self.means[1] > 0 else (float(error.mean()) if error.size else 1.0, 1.0)
@@ -72,7 +66,7 @@ class RND(Exploration):
             error, reward, target, weight = self._reward_rollout(experience, obs)
         else:
             obs = self._standardize_observations(experience.flat_next_obs, statistics)
-            error, _ = self.networks.predict(obs)
+            error, _ = self.networks.predict(seen=obs)
             reward = self.reward(error)
             experience.reward += reward.reshape(experience.reward.shape)
             target = weight = np.zeros(len(obs), np.float32)
@@ -82,12 +76,6 @@ class RND(Exploration):
         metrics.add("exploration_bonus", float(reward.mean()) if reward.size else 0.0)
         return {"seen": obs, "target": target, "weight": weight}
 
-    def auxiliary_loss(self, data: dict[str, Array]) -> dict[str, float]:
-        """See `Exploration.auxiliary_loss`."""
-        if not data or not len(data["seen"]):
-            return {}
-        return {"distillation_loss": self.networks.learn(data["seen"], data["target"], data["weight"])}
-
     def _standardize_observations(self, obs: Array, statistics: Array) -> Array:
         if self.inputs is not None:
             obs, statistics[-self.size : -MEANS] = self.inputs.standardize(obs)
@@ -96,35 +84,17 @@ class RND(Exploration):
     def _reward_rollout(self, r: Rollout, obs: Array) -> tuple[Array, Array, Array, Array]:
         """Errors and rewards of the real transitions; targets and weights of the intrinsic value function."""
         T, B = r.valid.shape
-        error, value = (x.reshape(T + 1, B) for x in self.networks.predict(obs))
+        error, value = (x.reshape(T + 1, B) for x in self.networks.predict(seen=obs))
         real = r.valid & ~r.has_bootstrap  # else the next observation is of a new episode
         new = real if r.again is None else real & ~r.again
         reward = np.where(new, self.reward(error[1:]), np.float32(0))
-        never = np.zeros(real.shape, bool)
-        advantage = gae(
-            reward,
-            value,
-            terminated=never,
-            truncated=never,
-            valid=~never,
-            bootstrap=np.zeros_like(reward),
-            has_bootstrap=never,
-            gamma=GAMMA,
-            lam=LAMBDA,
-        )
-        if self.to_advantages:
-            r.bonus = advantage
-        else:
-            r.reward += reward
-        target, weight = np.zeros((T + 1, B), np.float32), np.zeros((T + 1, B), np.float32)
-        target[:T], weight[:T] = advantage + value[:T], r.valid
-        return error[1:][real], reward[real], target.ravel(), weight.ravel()
+        return error[1:][real], reward[real], *add_intrinsic_rewards(r, reward, value, self.to_advantages)
 
 
 class _Selector(ActionSelector):
     def __init__(self, sample: Sample, buckets: StateHash | None, envs: int, size: int) -> None:
-        super().__init__(sample)
-        self.buckets, self.size, self.marks_revisits = buckets, size, buckets is not None
+        super().__init__(sample, size)
+        self.buckets, self.marks_revisits = buckets, buckets is not None
         self.visits = Visits(envs, 0 if buckets is None else buckets.size)
 
     def after_rollout(self, rollout: Rollout, obs: Array, metrics: MetricSink) -> Array:
