@@ -318,7 +318,7 @@ class TrainOptions(TypedDict, total=False):
     unit_invariant: bool
     normalize_horizon: int
     reward_scale: float
-    explore: Literal["none", "counts", "rnd", "ucb"]
+    explore: object
     explore_bonus: float
     explore_until: float | None
     correlated_noise: float
