@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -13,6 +14,7 @@ from hypothesis import strategies as st
 from test_batches import Table
 from test_buffer import ACTIONS, GAMMA, World, memory  # noqa: F401  (a fixture)
 
+import slipstream as ss
 from slipstream.algos import dqn
 from slipstream.config.options import Chain
 from slipstream.config.run import Net
@@ -222,3 +224,23 @@ def test_errors_of_a_sequence_by_hand():
     s: Any = SimpleNamespace(valid=np.array([[True, True], [True, False]]), error=np.zeros(2))
     Sequences.set_errors(s, np.array([1.0, -2.0, -3.0, 99.0]))
     assert s.error.tolist() == pytest.approx([0.9 * 3 + 0.1 * 2, 2.0])
+
+
+@pytest.mark.trains
+def test_a_run_replays_although_some_batches_have_no_valid_step(tmp_path: Path) -> None:
+    run = ss.train(
+        "CartPole-v1",
+        algorithm="dqn",
+        net={"core": "lstm", "core_size": 8, "hidden": [8]},
+        algo={"rollout_steps": 1, "n_step": 1},
+        replay={"start": 64, "batch": 1, "sequence": 1, "burn_in": 0, "updates_per_step": 0.3},
+        time_limit=3,  # every fourth row is a reset
+        total_steps=250,
+        workers=1,
+        copies=2,
+        backend="thread",
+        verdict=False,
+        show="none",
+        run=tmp_path,
+    )
+    assert ss.replay(run).identical

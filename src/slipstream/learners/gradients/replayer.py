@@ -288,7 +288,9 @@ class _Replayer:
                     if s[:3] not in self.collected:
                         raise self._make_damaged_record_error(i, f"taken up rollout {s.rollout} of worker {s.worker}")
                 before = int(np.searchsorted(entries["tick"], e["tick"])) - 1
-                drawn = e["kind"] == Kind.DROPPED or e["version"] > (entries["version"][before] if before >= 0 else 0)
+                has_updated = e["version"] > (entries["version"][before] if before >= 0 else 0)
+                # Sequences without a valid step make no update. An empty batch has the fingerprint 1.
+                drawn = has_updated or e["kind"] == Kind.DROPPED or e["fingerprint"] > 1
                 c = self.workers.learn(e, sources, drawn, poll)
             else:
                 c = self.workers.compute(e, poll)

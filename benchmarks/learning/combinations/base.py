@@ -1,6 +1,6 @@
 """Whether the tutorial's network starts as the PI controller of README's tank, and then beats it.
 
-    python -m benchmarks.learning.combinations.roles [--only base cloning] [--seeds 0 1 2] [--raw]
+    python -m benchmarks.learning.combinations.base [--only base cloning] [--seeds 0 1 2] [--raw]
 
 The first return is that of the policy before RL, in the same episodes as the controller's beside it. The last three
 columns are of the verdict. The observations are normalized, unless `--raw` is given.
