@@ -10,6 +10,7 @@ import numpy as np
 import own_networks as own
 import pytest
 import torch
+from combinations import fit_clones_briefly
 from torch import Tensor, nn
 from torch import distributions as td
 
@@ -77,6 +78,33 @@ def test_batch_norm_measures_the_variance_over_time(algorithm: str, tmp_path: Pa
     assert 4 < train_recurrent(make_batch_norm, algorithm, tmp_path).running_var < 9
 
 
+class NormalizingTorso(nn.Sequential):
+    out_features = 4
+
+    def __init__(self, shape: tuple[int, ...]) -> None:
+        super().__init__(own.Standardizer(1), nn.Linear(1, 4))
+
+
+def test_the_normalizer_of_a_torso_is_updated(tmp_path: Path) -> None:
+    run = ss.train(Clock, torso=NormalizingTorso, algorithm="a3c", preset=False, total_steps=300, run=tmp_path, **QUICK)
+    assert 3 < ss.load(run).network.torso[0].level < 4.5
+
+
+def is_late(obs: Any) -> int:
+    return int(obs[0] > 3)
+
+
+def test_a_clone_gets_statistics_and_keeps_them_while_only_its_critic_learns(tmp_path: Path) -> None:
+    network = Recurrent(own.Standardizer)
+    options = QUICK | {"algorithm": "a3c", "cloning_steps": 40, "critic_steps": 1_000, "total_steps": 200}
+    with fit_clones_briefly():
+        run = ss.train(Clock, network=network, init=is_late, run=tmp_path, **options)
+    clone, last = (ss.load(run, name, network=network).network.norm for name in ("clone", "last"))
+    assert run.updates
+    assert clone.count > 0
+    assert (last.count, last.level) == (clone.count, clone.level)
+
+
 class CountsInPython(own.Standardizer):
     def __init__(self, width: int) -> None:
         super().__init__(width)
@@ -95,6 +123,15 @@ class LevelInPython(own.Standardizer):
 def test_a_normalizer_that_keeps_something_outside_its_buffers_is_refused(norm: Any, name: str, tmp_path: Path) -> None:
     with pytest.raises(ss.ConfigError, match=rf"norm\.update\(\) changes norm\.{name}.*register_buffer"):
         train_recurrent(norm, "a3c", tmp_path)
+
+
+def test_a_normalizer_whose_method_fails_is_refused(tmp_path: Path) -> None:
+    class TakesArrays(own.Standardizer):
+        def update(self, x: Any) -> None:
+            super().update(torch.from_numpy(x))
+
+    with pytest.raises(ss.ConfigError, match=r"norm\.update\(\) raised TypeError.*would never change"):
+        train_recurrent(TakesArrays, "a3c", tmp_path)
 
 
 def test_a_forward_that_is_unclear_is_not_bypassed_through_its_layers(tmp_path: Path) -> None:

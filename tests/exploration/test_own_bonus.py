@@ -182,3 +182,10 @@ def test_a_file_is_named_absolutely_needs_trust_and_enters_no_return(
 def test_longer_returns_in_a_replay_buffer_are_refused(tmp_path: Path) -> None:
     with pytest.raises(ss.ConfigError, match=r"algo.n_step: 3 is incompatible with a bonus of your own.*use 1"):
         ss.train("CartPole-v1", algorithm="dqn", explore=str(EXAMPLE), algo={"n_step": 3}, run=tmp_path / "run")
+
+
+def test_a_bonus_gets_the_actions_that_the_environment_executes() -> None:
+    bonus = make_bonus(lambda obs, action, next_obs: action[:, 0], "mine", describe_spaces(gym.make("Pendulum-v1")), 0)
+    obs = np.zeros((3, 3), np.float32)
+    (torques,) = bonus.predict(obs, np.float32([[-3], [0.25], [1]]), obs, np.arange(3))
+    assert torques.tolist() == [-2, 0.5, 2]

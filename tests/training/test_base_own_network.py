@@ -9,6 +9,7 @@ import numpy as np
 import own_networks as own
 import pytest
 import torch
+from combinations import Line
 from plants import PI, Masked, Match, Room, Valve, name_sign, open_valve, take_first_allowed
 from torch import Tensor
 
@@ -149,3 +150,15 @@ def test_it_is_cloned_and_stays_so_while_the_critic_learns(
         ours, theirs = list_actions(ss.load(which), controller, env())
         assert np.abs(ours - theirs).mean() < (3 if env is Valve else 0.1)
     assert ss.replay(tmp_path).identical
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"algorithm": "dqn", "explore": "ucb", **NOISE}, "residual.noise: 0.05 cannot bound explore ucb"),
+        ({"algorithm": "a3c", "hierarchy.every": 2}, "hierarchy.every: .* the controller gives none"),
+    ],
+)
+def test_what_would_not_keep_to_the_controller_is_refused(options: Any, message: str, tmp_path: Path) -> None:
+    with pytest.raises(ss.ConfigError, match=message):
+        ss.train(lambda: Line(True, has_goals=True), base=lambda obs: 0, run=tmp_path, **QUICK | options)

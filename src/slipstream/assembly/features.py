@@ -65,6 +65,10 @@ class GradientHook(Protocol):
     def active(self) -> bool:
         """Whether gradients still need `adjust`."""
 
+    @property
+    def holds_actor(self) -> bool:
+        """Whether it keeps the actor as it is for now."""
+
     def adjust(self) -> dict[str, float]:
         """Change the policy's gradient in place, and return the metrics of that."""
 

@@ -239,6 +239,8 @@ class ForeignPolicyPlayer(Player):
 
 def _describe_single_agent(env: Environment, option: str) -> Description:
     described = describe(env)
+    if described.has_levels:
+        raise ConfigError(f"hierarchy.every: its high level needs subgoals, and the {option} gives none; set it to 0")
     if described.team is not None or described.two_players:
         raise ConfigError(
             f"{option}: needs a single agent; among several it is the opponent of a match, if teams compete"

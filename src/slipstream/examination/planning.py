@@ -306,6 +306,11 @@ def _check_bounds(run: Run, stated: Json) -> None:
     check_section(run, "residual")
     if stated.get("residual.noise") and run.residual.form == "none":
         raise ConfigError(f"residual.noise: {run.residual.noise} is for residual.form output or input")
+    if stated.get("residual.noise") and run.adds_ucb_to_q_values:
+        raise ConfigError(
+            f"residual.noise: {run.residual.noise} cannot bound explore ucb, whose bonus overrules the controller in "
+            f"{run.algorithm}; use explore rnd, or explore counts"
+        )
     for feature in list_features(run):
         if feature.SECTION == "residual":
             feature.check_options()

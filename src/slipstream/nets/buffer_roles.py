@@ -58,6 +58,23 @@ def watch_inputs(module: nn.Module, paths: list[str]) -> Iterator[dict[str, list
         yield inputs
 
 
+def update_normalizers(
+    network: nn.Module, methods: dict[str, str], inputs: dict[str, list[Tensor]], observed: list[Tensor]
+) -> None:
+    """Call each module's method with its `inputs` of `watch_inputs`, or with `observed` if it has had none."""
+    for path, method in methods.items():
+        batches = _join_batches(inputs[path]) if path in inputs else observed
+        for batch in batches:
+            getattr(network.get_submodule(path), method)(batch)
+
+
+def _join_batches(inputs: list[Tensor]) -> list[Tensor]:
+    """Join the inputs of successive calls into one batch, unless they are no batches of the same kind."""
+    if all(each.dim() > 1 and each.shape[1:] == inputs[0].shape[1:] for each in inputs):
+        return [torch.cat(inputs)]
+    return inputs
+
+
 def _list_changes(module: nn.Module, call: Callable[[], object]) -> list[str]:
     """Trained parameters are left out, as the optimizer alone changes the shared ones."""
     with undo_changes(module) as changed:

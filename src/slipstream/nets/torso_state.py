@@ -30,6 +30,7 @@ def prepare_torso(torso: nn.Module, shape: tuple[int, ...], title: str) -> None:
             for dtype in (torch.float32, torch.uint8):
                 with suppress(Exception):  # the torso may take only one of the two
                     torso(obs.to(dtype))
+                    return
 
     roles = find_roles(torso, call, obs, title)
     with torch.random.fork_rng(devices=[]), torch.no_grad(), undo_changes(torso) as changed:

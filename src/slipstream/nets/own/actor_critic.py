@@ -21,6 +21,7 @@ from slipstream.nets.own.policy import call_network, set_up_policy
 from slipstream.nets.own.task import Task
 from slipstream.nets.policy import Policy, locate_parameters
 
+CRITICS = "network.critics."  # begins the names of their tensors
 SATURATED = 1 - 1e-6  # of an action, whose inverse tanh must be finite
 
 
@@ -81,7 +82,7 @@ class OwnActorCritic(Policy):
     def resting(self) -> tuple[tuple[int, int], ...]:
         """See `Layout`: the actor's weights."""
         pieces = locate_parameters(self)[0]
-        return ((0, next(piece.offset for piece in pieces if piece.name.startswith("network.critics."))),)
+        return ((0, next(piece.offset for piece in pieces if piece.name.startswith(CRITICS))),)
 
     def _list_critics(self) -> list[nn.Module]:
         return list(self.network["critics"].children())

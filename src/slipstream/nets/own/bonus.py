@@ -40,6 +40,8 @@ class Spaces(Protocol):
     def head(self) -> Head: ...
     @property
     def encoder(self) -> Any: ...
+    @property
+    def decoder(self) -> Any: ...
 
 
 class OwnBonus(nn.Module):
@@ -47,11 +49,12 @@ class OwnBonus(nn.Module):
 
     anchor: Tensor
 
-    def __init__(self, bonus: Callable[..., Any], title: str, parts: Parts | None) -> None:
+    def __init__(self, bonus: Callable[..., Any], title: str, env: Spaces) -> None:
         super().__init__()
         self.bonus: Any = bonus
         self.title = title
-        self.parts = parts
+        self.parts: Parts | None = env.encoder.parts
+        self.decoder = env.decoder if isinstance(env.action_space, spaces.Box) else None
         self.register_buffer("anchor", torch.zeros(0), persistent=False)  # tells the device
 
     @property
@@ -98,6 +101,8 @@ class OwnBonus(nn.Module):
     def _call(
         self, function: Callable[..., Any], name: str, obs: Array, action: Array, next_obs: Array, key: Array
     ) -> object:
+        if self.decoder is not None:
+            action = self.decoder.decode(action).astype(np.float32).reshape(action.shape)
         # These are copies, which the user's code may change.
         arrays = convert_to_floats(obs, self.parts), action.copy(), convert_to_floats(next_obs, self.parts)
         inputs = [upload(array, self.anchor.device) for array in arrays]
@@ -108,6 +113,7 @@ class OwnBonus(nn.Module):
             shapes = ", ".join(str(list(each.shape)) for each in inputs)
             raise self.make_error(
                 f"raised {type(error).__name__} in {name}{ARGUMENTS} of the shapes {shapes}: {format_one_line(error)}"
+                + (". A Dict comes as one vector, in the order of its space" if isinstance(error, IndexError) else "")
             ) from error
 
 
@@ -128,10 +134,9 @@ def make_bonus(given: Any, title: str, env: Spaces, seed: int) -> OwnBonus:
     Raises:
         ConfigError: it is none of these, or its constructor fails.
     """
-    parts = env.encoder.parts
     inner = given.func if isinstance(given, partial) else given
     if inspect.isfunction(inner):
-        return OwnBonus(given, title, parts)
+        return OwnBonus(given, title, env)
     if not issubclass(inner if isinstance(inner, type) else type(inner), nn.Module):
         raise ConfigError(f"explore: {title} is neither an nn.Module nor a function of {ARGUMENTS}")
     with seed_generators(seed):
@@ -139,7 +144,7 @@ def make_bonus(given: Any, title: str, env: Spaces, seed: int) -> OwnBonus:
     module.cpu().float()
     mark_fixed_modules(module)
     store_buffers(module)
-    return OwnBonus(module.eval(), title, parts)
+    return OwnBonus(module.eval(), title, env)
 
 
 def _construct_module(factory: Callable[..., nn.Module], title: str, env: Spaces) -> nn.Module:

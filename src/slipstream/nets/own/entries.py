@@ -78,7 +78,8 @@ def has_forward(module: nn.Module) -> bool:
     return is_defined and bool(inspect.signature(module.forward).parameters)
 
 
-def _takes_one_argument(method: Any) -> bool:
+def takes_one_argument(method: Any) -> bool:
+    """Tell whether a method can be called with a single argument."""
     with suppress(TypeError):
         inspect.signature(method).bind(None)
         return True
@@ -93,7 +94,7 @@ def list_entries(module: nn.Module, task: Task) -> list[str]:
     if task.has_critics:
         return [SAMPLING, FORWARD] if own and task.head.kind == "squashed" else own
     known = [] if task.by_value else [CLEANRL, RSL_RL, PI_AND_V]
-    if not _takes_one_argument(getattr(module, "evaluate", None)):  # many others have these two names
+    if not takes_one_argument(getattr(module, "evaluate", None)):  # many others have these two names
         known = [name for name in known if name != RSL_RL]
     layers = [each for each in ("pi", "v") if isinstance(getattr(module, each, None), nn.Module)]
     if own and layers:  # `forward` may prepare their input

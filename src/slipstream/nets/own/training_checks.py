@@ -20,7 +20,9 @@ from slipstream.nets.frozen import STAYS_IN_EVAL_MODE
 from slipstream.nets.own.checks import are_close, copy_numbers, list_attributes, name_differences, use_mode
 from slipstream.nets.own.declared_state import list_leaves
 from slipstream.nets.own.draws import draw_tensor
+from slipstream.nets.own.entries import takes_one_argument
 from slipstream.nets.own.form import Form
+from slipstream.nets.own.probe import describe_error
 
 MANY_CALLS = 10**7
 INITIAL_STATES = re.compile(r"(get_)?init(ial)?_?(hidden|state|hidden_state|memory)s?")
@@ -92,8 +94,8 @@ def find_outside_weights(
     for name, value in outside.items():
         if _has_running_statistics(value) and _is_read(vars(value), lambda: compute(module), expected):
             return f"{name} keeps statistics that the state_dict lacks. Make it an nn.Module with buffers"
-    if updated := _find_updated_attributes(module, compute):
-        return f"{updated}, which the state_dict lacks and workers do not share. Keep that with register_buffer"
+    if problem := _check_updates(module, compute):
+        return problem
     if counter := _find_counter(module, compute):
         return f"{counter} changes with each call and affects the outputs, which workers do not share"
     if not any(isinstance(value, Tensor | np.ndarray) for value in outside.values()):
@@ -112,8 +114,8 @@ def _has_running_statistics(value: object) -> bool:
     return not isinstance(value, nn.Module) and hasattr(value, "__dict__") and any(map(UPDATES.fullmatch, dir(value)))
 
 
-def _find_updated_attributes(original: nn.Module, compute: Callable[[nn.Module], Tensor]) -> str:
-    """Say what a normalizer's method changes besides buffers, such as a count that is a Python number."""
+def _check_updates(original: nn.Module, compute: Callable[[nn.Module], Tensor]) -> str:
+    """Say if a normalizer's method fails, or changes more than buffers, such as a count that is a Python number."""
     methods = [
         (path, name)
         for path, part in original.named_modules()
@@ -127,12 +129,23 @@ def _find_updated_attributes(original: nn.Module, compute: Callable[[nn.Module],
         compute(module)
     for path, name in methods:
         before = copy_numbers(module)
-        with suppress(Exception), torch.no_grad():  # it is for something else
-            getattr(module.get_submodule(path), name)(inputs[path][-1] + 1)  # it has seen this input
+        part = module.get_submodule(path)
+        try:
+            with torch.no_grad():
+                getattr(part, name)(inputs[path][-1] + 1)  # it has seen this input
+        except USER_ERRORS as error:
+            if path in inputs and _is_normalizer(part, name):
+                return f"{path}.{name}() {describe_error(error)} for its input, so its statistics would never change"
         after = {key: value for key, value in copy_numbers(module).items() if key not in module.state_dict()}
         if changed := name_differences(before, after):
-            return f"{path}.{name}() changes {changed}"
+            return f"{path}.{name}() changes {changed}, which the state_dict lacks. Keep that with register_buffer"
     return ""
+
+
+def _is_normalizer(part: nn.Module, method: str) -> bool:
+    """Any other module's method of such a name may be for something else, as a step of training is."""
+    has_only_buffers = next(part.buffers(), None) is not None and next(part.parameters(), None) is None
+    return has_only_buffers and takes_one_argument(getattr(part, method))
 
 
 def _is_read(values: dict[str, Any], compute: Callable[[], Tensor], expected: Tensor) -> bool:

@@ -12,8 +12,9 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from slipstream.nets.buffer_roles import watch_inputs
+from slipstream.nets.buffer_roles import update_normalizers, watch_inputs
 from slipstream.nets.buffers import gather_roles, keep_in_place
+from slipstream.nets.own.actor_critic import CRITICS
 from slipstream.nets.policy import Policy, locate_parameters
 from slipstream.rollout import Array
 from slipstream.workers.updates.autograd import Backward
@@ -30,6 +31,8 @@ class BufferUpdates:
         self.names = [*self.roles.statistics, *self.roles.noise]
         pieces = [piece for piece in locate_parameters(self.network)[0] if piece.name in self.names]
         self.spans = [slice(piece.offset, piece.end) for piece in pieces]
+        of_actor = [name for name in self.roles.statistics if not name.startswith(CRITICS)]
+        self.spans_of_actor = [slice(piece.offset, piece.end) for piece in pieces if piece.name in of_actor]
         self.weights = weights
         self.values: list[Array] = []
 
@@ -54,9 +57,7 @@ class BufferUpdates:
                 assert isinstance(policy, Policy)
                 _repeat_call(policy, *arguments[:3])
         observed = [obs.flatten(0, 1).float() for obs, *_ in calls.values()]
-        for path, method in self.roles.updates.items():
-            for given in _join_batches(inputs[path]) if path in inputs else observed[:1]:
-                getattr(self.network.get_submodule(path), method)(given)
+        update_normalizers(self.network, self.roles.updates, inputs, observed[:1])
 
     @contextmanager
     def update_for_store(self, key: tuple[int, ...], is_last: bool) -> Iterator[None]:
@@ -69,17 +70,11 @@ class BufferUpdates:
         for span, values in zip(self.spans, before, strict=True):
             self.weights[span] = values
 
-    def add_to_gradient(self, gradient: Array) -> None:
-        """Write the new values into a gradient that has been clipped."""
+    def add_to_gradient(self, gradient: Array, holds_actor: bool) -> None:
+        """Write the new values into a gradient that has been clipped. An actor that is held keeps its statistics."""
         for span, values in zip(self.spans, self.values, strict=True):
-            gradient[span] = values
-
-
-def _join_batches(inputs: list[Tensor]) -> list[Tensor]:
-    """Join the inputs of successive calls into one batch, unless they are no batches of the same kind."""
-    if all(each.dim() > 1 and each.shape[1:] == inputs[0].shape[1:] for each in inputs):
-        return [torch.cat(inputs)]
-    return inputs
+            is_held = holds_actor and span in self.spans_of_actor
+            gradient[span] = self.weights[span] if is_held else values
 
 
 def _repeat_call(policy: Policy, obs: Tensor, state: Tensor, starts: Tensor) -> None:

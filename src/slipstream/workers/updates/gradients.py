@@ -313,7 +313,7 @@ class Gradients:
         if not self.settings.joint:
             self._clip()
         if self.buffers is not None:
-            self.buffers.add_to_gradient(gradient)
+            self.buffers.add_to_gradient(gradient, any(hook.holds_actor for hook in self.hooks))
         self.record_terms(terms)
         self._watch_divergence(rows, terms)
         return True

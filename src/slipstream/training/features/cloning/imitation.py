@@ -58,11 +58,17 @@ class Imitation:
         """Whether gradients still need `adjust`."""
         return self.weight > 0
 
+    @property
+    def holds_actor(self) -> bool:
+        """Whether only the critic learns so far."""
+        least = OFF_POLICY_CRITIC_UPDATES if self.run.has_replay else CRITIC_UPDATES
+        return self.actor_steps < 0 or self.policy.snapshot.version < least
+
     @torch.enable_grad()
     def adjust(self) -> dict[str, float]:
         """Change the policy's gradient in place, and return the metrics of that."""
         policy, version = self.policy, self.policy.snapshot.version
-        if self.actor_steps < 0 or version < (OFF_POLICY_CRITIC_UPDATES if self.run.has_replay else CRITIC_UPDATES):
+        if self.holds_actor:
             policy.gradient[self.of_actor] = 0
             return {}
         examples, rng = self.examples, np.random.default_rng(derive_seeds(self.run, Role.CLONING, 1, version))

@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 import torch
 
-from slipstream.nets.buffer_roles import watch_inputs
+from slipstream.nets.buffer_roles import update_normalizers, watch_inputs
 from slipstream.nets.buffers import gather_roles, keep_in_place
 from slipstream.nets.policy import Policy
 
@@ -32,7 +32,5 @@ def update_statistics(network: Policy, rng: np.random.Generator) -> Iterator[Non
             yield
         observed = [obs.flatten(0, 1).float() for obs, *_ in calls.values()]
         with torch.no_grad():
-            for path, method in roles.updates.items():
-                for given in [inputs[path]] if path in inputs else observed:
-                    getattr(network.get_submodule(path), method)(given)
+            update_normalizers(network, roles.updates, inputs, observed)
         network.set_training_mode(False)
