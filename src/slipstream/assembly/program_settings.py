@@ -25,7 +25,7 @@ from slipstream.config.user_objects import ModuleState, SettingKey, UserObjects
 from slipstream.config.values import Json
 from slipstream.envs.core import module_state
 from slipstream.envs.core.code_checksum import compute_code_checksum
-from slipstream.envs.core.instances import list_layers
+from slipstream.envs.core.layers import list_layers
 from slipstream.envs.core.program_inputs import list_read_variables
 from slipstream.envs.core.user_modules import find_reached_code
 from slipstream.store.segments_file import read_segments

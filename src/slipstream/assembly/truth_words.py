@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from slipstream.config.values import TRUTH
 from slipstream.envs import registry
-from slipstream.envs.core.instances import list_layers
+from slipstream.envs.core.layers import list_layers
 from slipstream.envs.signatures import find_parameters
 from slipstream.errors import ConfigError
 

@@ -31,6 +31,7 @@ from slipstream.config.values import KWARGS, Json
 from slipstream.envs import factories, registry
 from slipstream.envs.controllers import is_controller
 from slipstream.envs.core import instances, module_state, registrations
+from slipstream.envs.core.layers import is_instance
 from slipstream.envs.core.user_modules import find_reached_code, is_users_module, list_players
 from slipstream.envs.signatures import list_keywords
 from slipstream.errors import ConfigError, abbreviate_value, explain_read_errors
@@ -54,7 +55,7 @@ def resolve_environment(
     if env is None or isinstance(env, str | instances.Instance):
         return env
     instances.refuse_vectorized(env)
-    existing = env if instances.is_instance(env) else instances.find_captured_environment(env, kwargs or {})
+    existing = env if is_instance(env) else instances.find_captured_environment(env, kwargs or {})
     if existing is not None:
         if kwargs:
             instances.Instance(existing, borrow=True)(**kwargs)

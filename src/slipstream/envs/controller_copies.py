@@ -13,8 +13,8 @@ from typing import Any
 
 import numpy as np
 
-from slipstream.envs.core import instances
 from slipstream.envs.core.generators import Generator, list_generators
+from slipstream.envs.core.layers import is_instance
 from slipstream.envs.core.open_envs import OPEN
 
 Memo = dict[int, Any]  # of `copy.deepcopy`
@@ -79,7 +79,7 @@ def list_controller_generators(controller: Any) -> list[Generator]:
 
 def is_environment(thing: object) -> bool:
     """Tell an environment from a controller, which may have `step` and `reset` too."""
-    return instances.is_instance(thing) and hasattr(thing, "observation_space")
+    return is_instance(thing) and hasattr(thing, "observation_space")
 
 
 def _list_arguments(controller: object) -> list[object]:

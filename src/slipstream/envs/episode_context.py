@@ -18,7 +18,7 @@ from typing import Any
 import gymnasium as gym
 
 from slipstream.envs.core.generators import GENERATORS
-from slipstream.envs.core.instances import list_layers
+from slipstream.envs.core.layers import list_layers
 from slipstream.errors import ConfigError
 
 CONTROLLED: ContextVar[object] = ContextVar("controlled", default=None)  # the environment, while a controller runs

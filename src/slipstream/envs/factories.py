@@ -18,6 +18,7 @@ from slipstream.config.registry import import_file
 from slipstream.envs.batches.styles import adapt_batch
 from slipstream.envs.core import instances
 from slipstream.envs.core.kept_envs import KEPT
+from slipstream.envs.core.layers import is_instance, unwrap_environment
 from slipstream.envs.core.old_gym import convert_old_gym
 from slipstream.envs.core.open_envs import OPEN, ROW
 from slipstream.envs.families.jax_envs.functional import FunctionalEnv
@@ -58,16 +59,16 @@ class Distinct:
         index = {INDEX: self.first_index + ROW.get()} if self.indexed else {}
         made = KEPT.acquire(self.identity, index | kwargs, self._construct)
         instances.refuse_vectorized(made)
-        if not instances.is_instance(made):
+        if not is_instance(made):
             raise ConfigError(f"env: {self} returned {type(made).__name__}, not an environment with reset and step")
         instances.refuse_functional(made)
         if isinstance(made, FunctionalEnv):  # it has no state that copies could share
             return made
         with _lock:
-            if id(instances.unwrap_environment(made)) in OPEN and not self.exclusive:
+            if id(unwrap_environment(made)) in OPEN and not self.exclusive:
                 made = self._copy(made)
             with suppress(TypeError):  # a class with __slots__
-                OPEN[id(instances.unwrap_environment(made))] = instances.unwrap_environment(made)
+                OPEN[id(unwrap_environment(made))] = unwrap_environment(made)
         return made
 
     def _construct(self, /, **kwargs: object) -> Any:
@@ -142,7 +143,7 @@ class Named:
         module, name = import_env_module(shown or self.place, self.text), self.__name__
         with suppress(AttributeError):
             named = functools.reduce(getattr, name.split("."), module)
-            if callable(named) or instances.is_instance(named):
+            if callable(named) or is_instance(named):
                 return named
             raise ConfigError(f"env: {name} of {self.place} is no class, function or environment")
         if name in gym.registry:
@@ -155,7 +156,7 @@ class Named:
     def __call__(self, **kwargs: object) -> Any:
         """Make one environment."""
         factory = self.target()
-        return instances.Instance(factory)(**kwargs) if instances.is_instance(factory) else factory(**kwargs)
+        return instances.Instance(factory)(**kwargs) if is_instance(factory) else factory(**kwargs)
 
     def __str__(self) -> str:
         return self.text

@@ -9,7 +9,7 @@ import numpy as np
 
 from slipstream.config.argument_values import copy_argument
 from slipstream.envs.controllers import Situation
-from slipstream.envs.core.instances import unwrap_environment
+from slipstream.envs.core.layers import unwrap_environment
 from slipstream.envs.core.native_vector import find_native
 from slipstream.envs.core.rows import select_rows
 from slipstream.envs.core.spaces import Observations, decode_observations, list_leaves, nest_values

@@ -20,7 +20,7 @@ import gymnasium as gym
 import numpy as np
 
 from slipstream.config.argument_values import IMMUTABLE
-from slipstream.envs.core.instances import list_layers, unwrap_environment
+from slipstream.envs.core.layers import list_layers, unwrap_environment
 from slipstream.envs.core.reachable import Reachable
 from slipstream.envs.core.reset_modes import keep_global_generators
 from slipstream.errors import USER_ERRORS

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 import gymnasium as gym
 from gymnasium.vector import AsyncVectorEnv
 
-from slipstream.envs.core.instances import BORROWED, is_instance, unwrap_environment
+from slipstream.envs.core.layers import BORROWED, is_instance, unwrap_environment
 from slipstream.envs.core.sync_vector import close
 from slipstream.envs.reward_probe import follows_earlier_rewards, may_change_rewards
 from slipstream.errors import USER_ERRORS, ConfigError

@@ -25,6 +25,7 @@ from slipstream.envs.controllers import (
 )
 from slipstream.envs.core import instances
 from slipstream.envs.core.generators import GeneratorStates
+from slipstream.envs.core.layers import is_instance
 from slipstream.envs.description import Description
 from slipstream.envs.families.traffic import scenes
 from slipstream.evaluation import players, traces, traffic_baselines, yardstick
@@ -138,7 +139,7 @@ def evaluate(
         RunFailed: the environment has raised in every episode of a side.
     """
     torso = choose_own_code(torso, network, forward)
-    if env is None and (isinstance(episodes, str) or callable(episodes) or instances.is_instance(episodes)):
+    if env is None and (isinstance(episodes, str) or callable(episodes) or is_instance(episodes)):
         env, episodes = episodes, None
     check_counts(episodes=episodes, copies=copies, max_episode_steps=max_episode_steps)
     if base is not None:

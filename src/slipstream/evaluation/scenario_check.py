@@ -17,7 +17,7 @@ from slipstream.assembly.metrics import make_meter
 from slipstream.config.argument_values import are_same, copy_argument
 from slipstream.config.scenario_lists import list_scenarios
 from slipstream.envs.core.failures import HEARTBEAT, Stopped
-from slipstream.envs.core.instances import list_layers
+from slipstream.envs.core.layers import list_layers
 from slipstream.envs.core.reachable import Reachable
 from slipstream.envs.core.reset_modes import keep_global_generators
 from slipstream.errors import USER_ERRORS, ConfigError, SlipstreamError, convert_exit, format_one_line, nearest

@@ -18,7 +18,7 @@ from slipstream.config.machine import is_installed
 from slipstream.config.values import Json
 from slipstream.envs.core import instances
 from slipstream.envs.core.infos import as_reward
-from slipstream.envs.core.instances import list_layers
+from slipstream.envs.core.layers import is_instance, list_layers
 from slipstream.envs.core.old_gym import convert_old_gym
 from slipstream.envs.families.gym import EnvFactory
 from slipstream.envs.running_statistics import OBSERVATION_STATISTICS, REWARD_STATISTICS
@@ -294,7 +294,7 @@ def to_vec_env(env: Any) -> Any:
     """An id, an environment or a `VecEnv` of any library as the latter."""
     if isinstance(env, str):
         return make_vec_env(env)
-    if not instances.is_instance(env) or isinstance(env, gym.vector.VectorEnv):
+    if not is_instance(env) or isinstance(env, gym.vector.VectorEnv):
         raise ArgumentError(
             f"env: {type(env).__name__} is not supported; give an id, a Gymnasium environment or a VecEnv. "
             "slipstream.train takes a gymnasium.vector.VectorEnv"

@@ -7,7 +7,7 @@ from typing import Any
 from gymnasium.vector import AutoresetMode
 
 from slipstream.envs.core.batch_types import Batch
-from slipstream.envs.core.instances import unwrap_environment
+from slipstream.envs.core.layers import unwrap_environment
 from slipstream.envs.core.spaces import Space
 
 Reset = tuple[Any, dict[str, Any]]

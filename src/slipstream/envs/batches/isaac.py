@@ -6,7 +6,7 @@ import sys
 from typing import Any
 
 from slipstream.envs.batches.adapter import Adapter, Reset, Stepped
-from slipstream.envs.core.instances import list_layers
+from slipstream.envs.core.layers import list_layers
 from slipstream.envs.core.rows import map_leaves
 from slipstream.errors import ConfigError
 

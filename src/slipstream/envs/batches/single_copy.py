@@ -10,7 +10,7 @@ from gymnasium.vector import AutoresetMode
 
 from slipstream.envs.core import infos
 from slipstream.envs.core.batch_types import Batch
-from slipstream.envs.core.instances import unwrap_environment
+from slipstream.envs.core.layers import unwrap_environment
 from slipstream.envs.core.native_vector import find_final_observations
 from slipstream.envs.core.reset_modes import ResetMode
 from slipstream.envs.core.rows import select_rows, stack_rows

@@ -7,7 +7,8 @@ from typing import Any
 from gymnasium.vector import VectorEnv
 
 from slipstream.envs.batches import isaac, puffer, vmas
-from slipstream.envs.core.instances import is_instance, is_pettingzoo_env
+from slipstream.envs.core.instances import is_pettingzoo_env
+from slipstream.envs.core.layers import is_instance
 from slipstream.envs.families.jax_envs import functional
 
 STYLES = (  # the first that counts copies adapts the environment

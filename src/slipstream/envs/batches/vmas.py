@@ -10,7 +10,7 @@ from gymnasium import spaces
 
 from slipstream.envs.batches.adapter import Adapter, Reset, Stepped
 from slipstream.envs.core.foreign_spaces import convert_space
-from slipstream.envs.core.instances import unwrap_environment
+from slipstream.envs.core.layers import unwrap_environment
 from slipstream.envs.core.spaces import Space
 
 

@@ -12,7 +12,8 @@ from types import FunctionType
 
 from slipstream.config.script import SCRIPT_MODULES
 from slipstream.envs.core.fingerprint import hash_contents, summarize_code
-from slipstream.envs.core.instances import Instance, is_instance, list_layers
+from slipstream.envs.core.instances import Instance
+from slipstream.envs.core.layers import is_instance, list_layers
 from slipstream.envs.core.module_source import read_source
 from slipstream.envs.core.user_modules import is_users_module, walk_code
 

@@ -10,7 +10,7 @@ from types import CodeType
 from typing import Any
 
 from slipstream.config import arguments
-from slipstream.envs.core.instances import list_layers
+from slipstream.envs.core.layers import list_layers
 
 LIBRARIES = ("gymnasium.", "pettingzoo.", "slipstream.", "builtins", "typing", "abc")  # only their names count
 

@@ -13,7 +13,7 @@ from typing import Any
 import numpy as np
 
 from slipstream.envs.core.fingerprint import LIBRARIES
-from slipstream.envs.core.instances import list_layers
+from slipstream.envs.core.layers import list_layers
 
 GENERATORS = (np.random.Generator, np.random.RandomState, random.Random)
 Generator = np.random.Generator | np.random.RandomState | random.Random

@@ -11,7 +11,7 @@ import numpy as np
 from gymnasium import Wrapper, spaces
 
 from slipstream.config.values import METRICS_KEY, Json
-from slipstream.envs.core.instances import list_layers
+from slipstream.envs.core.layers import list_layers
 from slipstream.envs.core.spaces import Space, count_features, list_leaves
 from slipstream.errors import ConfigError, abbreviate_value
 from slipstream.nets.distributions import Head

@@ -6,7 +6,7 @@ import inspect
 import io
 import pickle
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -15,29 +15,11 @@ import gymnasium as gym
 from gymnasium.utils import EzPickle
 
 from slipstream.config.values import Json
+from slipstream.envs.core.layers import BORROWED, is_instance, unwrap_environment
 from slipstream.errors import ConfigError
 from slipstream.system.code_pickler import CodePickler
 
-BORROWED = "_slipstream_borrowed"  # attribute of an environment that its owner closes
 MAX_PYBULLET_CLIENTS = 1_024
-
-
-def is_instance(thing: object) -> bool:
-    """Whether something is an environment, and not a class or function that makes one."""
-    return not inspect.isclass(thing) and (hasattr(thing, "step") and hasattr(thing, "reset"))
-
-
-def unwrap_environment(env: object) -> Any:
-    """An environment without its wrappers."""
-    return getattr(env, "unwrapped", env)
-
-
-def list_layers(env: object) -> Iterator[Any]:
-    """An environment's wrappers from the outside in, then the environment itself."""
-    while env is not None:
-        yield env
-        inner = getattr(env, "__dict__", {})
-        env = next((inner[name] for name in ("env", "aec_env") if hasattr(inner.get(name), "step")), None)
 
 
 class _Pickler(CodePickler):

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from slipstream.config.argument_values import are_same, copy_argument
-from slipstream.envs.core.instances import is_instance, unwrap_environment
+from slipstream.envs.core.layers import is_instance, unwrap_environment
 from slipstream.errors import USER_ERRORS, convert_exit
 
 Made = TypeVar("Made")

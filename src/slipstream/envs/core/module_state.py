@@ -20,7 +20,7 @@ from slipstream.config.script import SCRIPT_MODULES
 from slipstream.config.user_objects import ModuleState, SettingKey
 from slipstream.envs.core.edited_modules import is_edited
 from slipstream.envs.core.generators import GENERATORS
-from slipstream.envs.core.instances import is_instance
+from slipstream.envs.core.layers import is_instance
 from slipstream.envs.core.module_source import ALWAYS, read_source
 from slipstream.envs.core.program_edits import find_program_edits
 from slipstream.envs.core.user_modules import ReachedCode, find_reached_code, is_users_module

@@ -15,7 +15,8 @@ from gymnasium.vector import AsyncVectorEnv, AutoresetMode, SyncVectorEnv
 
 from slipstream.envs.core.costs import move_cost_to_info
 from slipstream.envs.core.infos import as_rewards
-from slipstream.envs.core.instances import copy_of, list_layers, pickle_environment, unwrap_environment
+from slipstream.envs.core.instances import copy_of, pickle_environment
+from slipstream.envs.core.layers import list_layers, unwrap_environment
 from slipstream.envs.core.reachable import Reachable
 from slipstream.envs.core.rows import map_leaves, select_rows, stack_rows
 from slipstream.envs.core.tensors import TensorBridge

@@ -15,10 +15,11 @@ from zlib import crc32
 import numpy as np
 
 from slipstream.config.values import Json
-from slipstream.envs.core import infos, instances, open_envs, snapshot
+from slipstream.envs.core import infos, open_envs, snapshot
 from slipstream.envs.core.costs import CostMeter, move_cost_to_info
 from slipstream.envs.core.failures import HEARTBEAT, EnvFailures
 from slipstream.envs.core.kept_envs import KEPT
+from slipstream.envs.core.layers import BORROWED, unwrap_environment
 from slipstream.envs.core.spaces import Observations, make_action_decoder, make_observation_encoder
 from slipstream.errors import USER_ERRORS, ConfigError, RunFailed, SlipstreamError, TooManyCopies, convert_exit
 from slipstream.nets.kernels.library import get_library
@@ -135,7 +136,7 @@ def _discard_failed_environment(rows: Kept, b: int, raised: Exception | SystemEx
     step, trace = len(rows.histories[b]), "".join(traceback.format_exception(error))
     where = f"copy {b}, episode step {step}"
     rows.restarts += 1
-    borrowed = instances.BORROWED in getattr(instances.unwrap_environment(rows.envs[b]), "__dict__", ())
+    borrowed = BORROWED in getattr(unwrap_environment(rows.envs[b]), "__dict__", ())
     was_in_episode = rows.envs[b] is not None  # else its constructor has raised
     close(rows.envs[b])
     KEPT.close()

@@ -17,7 +17,8 @@ import gymnasium as gym
 
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.script import SCRIPT_MODULES
-from slipstream.envs.core.instances import Instance, list_layers
+from slipstream.envs.core.instances import Instance
+from slipstream.envs.core.layers import list_layers
 
 STANDARD = sysconfig.get_paths()["stdlib"]
 

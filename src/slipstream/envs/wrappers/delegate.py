@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from slipstream.envs.core.instances import unwrap_environment
+from slipstream.envs.core.layers import unwrap_environment
 
 Reset = tuple[Any, dict[str, Any]]  # observations are in the user's own spaces
 Stepped = tuple[Any, Any, bool, bool, dict[str, Any]]

@@ -6,7 +6,7 @@ from typing import Any
 
 import gymnasium as gym
 
-from slipstream.envs.core.instances import list_layers
+from slipstream.envs.core.layers import list_layers
 
 KEY = "final_observation"
 

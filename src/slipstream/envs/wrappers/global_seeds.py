@@ -6,7 +6,7 @@ import random
 
 import numpy as np
 
-from slipstream.envs.core.instances import list_layers
+from slipstream.envs.core.layers import list_layers
 from slipstream.envs.seeding import get_global_generators
 from slipstream.envs.wrappers.delegate import Delegate, Reset
 from slipstream.envs.wrappers.scenarios import ScenarioEnv

@@ -17,7 +17,7 @@ from slipstream.config.scenario_lists import identify_value
 from slipstream.config.values import Json, fold_case, match_name
 from slipstream.envs.controller_fingerprint import compute_controller_fingerprint
 from slipstream.envs.core.fingerprint import compute_fingerprint
-from slipstream.envs.core.instances import is_instance
+from slipstream.envs.core.layers import is_instance
 from slipstream.errors import ConfigError, abbreviate_value
 from slipstream.planning.plan import list_values
 from slipstream.tools.compare.checks import CALLBACKS, OF_THE_CALL, Planned

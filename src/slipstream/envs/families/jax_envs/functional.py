@@ -12,7 +12,7 @@ import gymnasium as gym
 import numpy as np
 
 from slipstream.envs.core.foreign_spaces import convert_space
-from slipstream.envs.core.instances import list_layers
+from slipstream.envs.core.layers import list_layers
 from slipstream.envs.core.spaces import Space
 from slipstream.envs.families.jax_envs.batch import Functions, Outcome, extract_scalars
 from slipstream.envs.families.jax_envs.library import import_library

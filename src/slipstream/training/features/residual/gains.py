@@ -18,7 +18,7 @@ from slipstream.envs.controller_dependents import Setting, choose_setting
 from slipstream.envs.controller_parameters import Found, is_numeric, list_stored_numbers
 from slipstream.envs.controller_replay import ControllerReplay
 from slipstream.envs.controllers import ControlledEpisode, Situation, is_factory
-from slipstream.envs.core.instances import unwrap_environment
+from slipstream.envs.core.layers import unwrap_environment
 from slipstream.envs.core.spaces import Actions
 from slipstream.envs.gain_names import is_pid_gain, select_gain_names
 from slipstream.envs.residual.parameters import Parameter
