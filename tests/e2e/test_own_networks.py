@@ -24,6 +24,7 @@ from tensorboard.backend.event_processing.event_accumulator import EventAccumula
 import slipstream as ss
 from slipstream.cli.main import run as run_command
 from slipstream.nets.kernels import library
+from slipstream.nets.own import tracing
 from slipstream.watch.reader import read_metrics
 
 pytestmark = pytest.mark.trains
@@ -101,6 +102,38 @@ def test_it_trains_resumes_replays_and_is_exported(
     if options is not SERVER:
         ss.replay(tmp_path / "run")  # it raises at the first update that differs
     ss.export(tmp_path / "run", "torch.export")  # it compares the file with the policy
+
+
+@pytest.mark.skipif(library.get_library() is None, reason="needs the kernels")
+def test_a_recording_of_torch_replays_there_although_the_kernels_now_cover_its_network(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr(tracing, "CELLS", {})
+        first = ss.train("CartPole-v1", network=own.NormalizedGRU, run=tmp_path, **QUICK)
+    assert "gru_cell" in read_parts(tmp_path)["path"]
+    ss.resume(tmp_path, total_steps=first.steps + 600, show="none")
+    assert read_parts(tmp_path)["compiled"]
+    assert ss.replay(tmp_path).compared_with_checkpoint
+
+
+@pytest.mark.skipif(library.get_library() is None, reason="needs the kernels")
+@pytest.mark.parametrize(
+    ("env", "network"),
+    [
+        ("Pendulum-v1", own.NormalizedMLPs),
+        slow("CartPole-v1", own.NormalizedGRU),
+        slow("PongNoFrameskip-v4", own.PaddedConvolutions),
+    ],
+)
+def test_common_layers_train_in_the_kernels_with_default_options(env: str, network: Any, tmp_path: Path) -> None:
+    if env.startswith("Pong"):
+        pytest.importorskip("ale_py")
+    run = ss.train(env, network=network, run=tmp_path, total_steps=3_000, verdict=False, show="none")
+    assert read_parts(run)["compiled"]
+    assert run.updates > 0
+    assert ss.replay(tmp_path).compared_with_checkpoint
+    ss.export(tmp_path, "torch.export")  # it compares the file with the policy
 
 
 @pytest.mark.parametrize(

@@ -11,19 +11,18 @@ import own_networks as own
 import pytest
 import torch
 from gymnasium import spaces
+from own_tasks import examine, make_task
 from torch import Tensor, nn
 from torch import distributions as td
 
 from slipstream.config.options import Net
-from slipstream.envs.core.spaces import is_image
 from slipstream.errors import ConfigError
 from slipstream.nets.copies import copy_module
-from slipstream.nets.distributions import Head, sample
+from slipstream.nets.distributions import sample
 from slipstream.nets.heads import log_prob_and_entropy
 from slipstream.nets.kernels import library
 from slipstream.nets.own.compiled import TracedPolicy
 from slipstream.nets.own.construction import make_module
-from slipstream.nets.own.examination import examine_module
 from slipstream.nets.own.form import Form
 from slipstream.nets.own.plan import Plan
 from slipstream.nets.own.policy import OwnPolicy
@@ -31,19 +30,6 @@ from slipstream.nets.own.task import Task
 from slipstream.nets.policy import flatten
 
 pytestmark = pytest.mark.skipif(library.get_library() is None, reason="needs the kernels")
-
-
-def make_task(space: Any = None, numbers: int = 0, by_value: bool = False) -> Task:
-    space = space or spaces.Box(-1, 1, (4,))
-    shape = space.shape or (spaces.flatdim(space),)
-    head = Head("gaussian", (1,) * numbers) if numbers else Head("categorical", (3,))
-    actions = spaces.Box(-1, 3, (numbers,)) if numbers else spaces.Discrete(3)
-    units = np.ones(numbers, np.float32), np.full(numbers, 2, np.float32)
-    return Task(space, actions, shape, is_image(space), False, head, by_value, *units)
-
-
-def examine(source: Any, task: Task) -> dict[str, Any]:
-    return examine_module(lambda seed: make_module(source, task, seed, "Mine"), task, "Mine", library.get_library())
 
 
 def with_forward(forward: Any, base: type = own.Separate) -> type:
@@ -151,7 +137,7 @@ IMAGES, CHANNELS_LAST = (make_task(spaces.Box(0, 255, shape, np.uint8)) for shap
         (with_forward(mask_logits), DISCRETE, "and a mask", "invert"),
         (with_forward(mask_forbidden_logits), DISCRETE, "and a mask", "masked_fill"),
         (with_forward(add_to_probabilities), DISCRETE, "returns probabilities", "add"),
-        (own.RecurrentQ, BY_VALUE, "returns Q-values, its state [B, 16]", "gru_cell"),
+        (own.RecurrentQ, BY_VALUE, "returns Q-values, its state [B, 16]", "a recurrent Q-network"),
         (CellQ, BY_VALUE, "returns Q-values, its state", "a recurrent Q-network"),
         (WithStd, make_task(numbers=4), "returns a distribution", "not the exponential of one parameter"),
         (WithSpread, CONTINUOUS, "means, variances, a value", "softplus"),
@@ -164,11 +150,11 @@ IMAGES, CHANNELS_LAST = (make_task(spaces.Box(0, 255, shape, np.uint8)) for shap
         (own.Dueling, BY_VALUE, "returns Q-values", "add in the forward"),
         (own.WithCell, DISCRETE, "its state [B, 16], [B, 16]", ""),
         (CellFirst, DISCRETE, "its state", ""),
-        (own.OneArgument, DISCRETE, "forward((x, state))", "elu"),
+        (own.OneArgument, DISCRETE, "forward((x, state))", "softplus"),
         (own.ReadsItsState, DISCRETE, "forward(x, state)", "add"),
         (own.DeepGRU, DISCRETE, "one step on axis 1", "the layer memory (GRU)"),
         (own.DeepLSTM, DISCRETE, "returns its state [2, B, 16], [2, B, 16]", "the layer memory (LSTM)"),
-        (own.TwoCells, DISCRETE, "its state [B, 9], [B, 16], [B, 16]", "gru_cell"),
+        (own.TwoCells, DISCRETE, "its state [B, 9], [B, 16], [B, 16]", "the layer memory.1 at its place"),
         (own.Convolutional, IMAGES, "from 0 to 255", ""),
         (lambda: own.Convolutional(2, 3, 128), IMAGES, "from 0 to 255", ""),
         (lambda: own.Convolutional(2, 3), CHANNELS_LAST, "with the channels first", ""),

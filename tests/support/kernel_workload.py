@@ -16,9 +16,13 @@ from slipstream.envs.core.spaces import make_action_decoder
 from slipstream.envs.tables.layout import lay_out_tables
 from slipstream.nets.distributions import Head
 from slipstream.nets.kernels.actor_critic import CompiledActorCritic
+from slipstream.nets.kernels.layers import ACTIVATIONS
 from slipstream.nets.kernels.library import Library
 from slipstream.nets.kernels.optimizer import CompiledArithmetic
 from slipstream.nets.kernels.policy import CompiledPolicy
+from slipstream.nets.own.compiled import TracedPolicy
+from slipstream.nets.own.plan import CONVOLUTION, GRU, LINEAR, NORMALIZATION, Plan, Step
+from slipstream.nets.own.task import Task
 
 
 def products(library: Library, rng: np.random.Generator) -> Iterator[np.ndarray]:
@@ -111,6 +115,29 @@ def tables(library: Library, rng: np.random.Generator) -> Iterator[np.ndarray]:
         yield policy.flat.gradient
 
 
+def own_layers(library: Library, rng: np.random.Generator) -> Iterator[np.ndarray]:
+    shapes = {"conv": (16, 2, 3, 3), "conv2": (3, 16, 3, 3), "matrix": (70, 90), "head": (5, 21)}
+    shapes |= {"bias": (70,), "gain": (70,), "shift": (70,), "value": (1, 21)}
+    cell = {"inputs": (63, 70), "state": (63, 21), "of_inputs": (63,), "of_state": (63,)}
+    images = spaces.Box(0, 255, (2, 37, 45), np.uint8)
+    task = Task(images, spaces.Discrete(5), images.shape, True, False, HEADS[0], False, np.zeros(0), np.ones(0))
+    for name in ACTIVATIONS:
+        shared = [
+            Step(CONVOLUTION, ("conv",), name, stride=3, factor=0.3, padding=1),
+            Step(CONVOLUTION, ("conv2",), name, stride=3, factor=0.3, padding=2),
+            Step(LINEAR, ("matrix", "bias")),
+            Step(NORMALIZATION, ("gain", "shift"), name, factor=0.3, width=70, epsilon=1e-3),
+            Step(GRU, tuple(cell)),
+        ]
+        plan = Plan([*(shapes | cell).items()], 1 / 64, shared, [Step(LINEAR, ("head",))], [Step(LINEAR, ("value",))])
+        policy = TracedPolicy(library, plan, task, np.empty)
+        policy.flat.weights[:] = floats(rng, len(policy.flat.weights)) / 4
+        obs = rng.integers(256, size=(12, *images.shape), dtype=np.uint8)
+        yield policy.evaluate(obs, 12, floats(rng, 3, 21), rng.random((4, 3)) < 0.3)[0]
+        policy.backward(floats(rng, 9, 5), floats(rng, 9))
+        yield policy.flat.gradient
+
+
 def penalties(library: Library, rng: np.random.Generator) -> Iterator[np.ndarray]:
     params = 3 * floats(rng, 100, 27)
     by_params = np.zeros_like(params)
@@ -125,7 +152,7 @@ def penalties(library: Library, rng: np.random.Generator) -> Iterator[np.ndarray
 def digests(library: Library) -> dict[str, str]:
     """Of each kind of work; adding 0 makes one zero of the two."""
     found = {}
-    for work in (products, policy_gradients, critics, convolutions, bias_free, tables, penalties):
+    for work in (products, policy_gradients, critics, convolutions, bias_free, tables, own_layers, penalties):
         results = [np.nan_to_num(array) + 0 for array in work(library, np.random.default_rng(0))]
         assert sum(map(np.count_nonzero, results)) > 1000
         found[work.__name__] = sha256(b"".join(array.tobytes() for array in results)).hexdigest()[:16]

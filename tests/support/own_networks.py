@@ -102,7 +102,7 @@ class WithCell(nn.Module):
 class OneArgument(WithCell):
     def forward(self, inputs: Any) -> Any:
         x, state = inputs
-        hx, cx = self.memory(F.elu(self.body(x)), state)
+        hx, cx = self.memory(F.softplus(self.body(x)), state)
         return self.critic(hx), self.actor(hx), (hx, cx)
 
 
@@ -119,6 +119,19 @@ class DeepGRU(WithCell):
     def forward(self, x: Tensor, h: Tensor | None = None) -> Any:
         out, h = self.memory(self.body(x), h)
         return self.actor(out), self.critic(out), h
+
+
+class NormalizedGRU(WithCell):
+    def __init__(self, obs_dim: int, n_actions: int) -> None:
+        super().__init__(obs_dim, n_actions)
+        self.norm = nn.LayerNorm(12)
+
+    def make_memory(self) -> Any:
+        return nn.GRUCell(12, 16)
+
+    def forward(self, x: Tensor, h: Tensor) -> Any:
+        h = self.memory(F.elu(self.norm(self.body(x))), h)
+        return self.actor(h), self.critic(h), h
 
 
 class DeepLSTM(WithCell):
@@ -156,6 +169,31 @@ class Convolutional(nn.Module):
         x = F.relu(self.conv2(F.relu(self.conv1(x / self.divisor))))
         hx, cx = self.lstm(x.reshape(x.size(0), -1), (hx, cx))
         return self.actor(hx), self.critic(hx), hx, cx
+
+
+class PaddedConvolutions(nn.Module):
+    """The network of most A3C repositories, for images of 84 x 84 pixels."""
+
+    def __init__(self, num_inputs: int, n_actions: int) -> None:
+        super().__init__()
+        self.layers = nn.ModuleList(nn.Conv2d(inputs, 16, 3, 2, 1) for inputs in (num_inputs, 16, 16, 16))
+        self.lstm = nn.LSTMCell(576, 16)
+        self.actor = nn.Linear(16, n_actions)
+        self.critic = nn.Linear(16, 1)
+
+    def forward(self, x: Tensor, hx: Tensor, cx: Tensor) -> Any:
+        x = x / 255
+        for layer in self.layers:
+            x = F.elu(layer(x))
+        hx, cx = self.lstm(x.flatten(1), (hx, cx))
+        return self.critic(hx), self.actor(hx), (hx, cx)
+
+
+class NormalizedMLPs(Separate):
+    def __init__(self, obs_dim: int, n_actions: int) -> None:
+        super().__init__(obs_dim, n_actions)
+        self.actor[1] = nn.Sequential(nn.LayerNorm(16), nn.GELU())
+        self.critic[1] = nn.Sequential(nn.LeakyReLU(0.2), nn.LayerNorm(16))
 
 
 class SamplingAgent(Separate):

@@ -142,7 +142,7 @@ def get_findings(run: Run, objects: UserObjects, env: Description) -> Json:
         if task.correction:
             findings["description"] += f". {_describe_correction(task)}"
         source.findings = findings | {"key": key}
-    return source.findings
+    return source.findings | {"plan": None, "uncovered": objects.uncovered} if objects.uncovered else source.findings
 
 
 def _describe_correction(task: Task) -> str:

@@ -90,6 +90,7 @@ class UserObjects:
         anchors: the controllers of `pool.anchors` that were given as objects, by their names there.
         program: what the program that began a stored run had set.
         bonus: the `NetworkSource` of the class, instance or function that `explore` was given.
+        uncovered: in a replay, what the kernels lacked of the user's network when torch computed the recording.
     """
 
     sources: PinnedSources = field(default_factory=PinnedSources, kw_only=True, repr=False)
@@ -118,3 +119,4 @@ class UserObjects:
     anchors: dict[str, Callable[..., Any]] = field(default_factory=dict)
     program: StoredProgram | None = None
     bonus: Any = None
+    uncovered: str = ""

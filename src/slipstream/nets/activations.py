@@ -13,7 +13,7 @@ from slipstream.rollout import Array
 from slipstream.twins import compiled_twin
 
 
-@compiled_twin("nets/kernels/c/layers.h")
+@compiled_twin("nets/kernels/c/activations.h")
 def _silu(x: Array) -> Array:
     """x sigmoid(x) (Elfwing et al. 2017, arXiv 1702.03118), by tanh, which does not overflow."""
     x *= 0.5

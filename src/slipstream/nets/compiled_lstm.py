@@ -40,8 +40,8 @@ class Recurrence(torch.autograd.Function):
     def backward(ctx: Any, grad: Tensor) -> tuple[Tensor | None, ...]:
         """The gradients. The kernels overwrite the gates and `grad`, and a graph may be differentiated again."""
         core: lstm.CompiledLSTM = ctx.core
-        x, starts, gates, before = kept = core.kept
-        core.kept = x, starts, gates.copy(), before
+        kept = core.kept
+        core.kept = *kept[:3], *(each.copy() for each in kept[3:])
         core.grads = [np.empty_like(w) for w in (core.w_in, core.w_rec, core.b_in, core.b_rec)]
         by_inputs = core.backward(np.array(grad.flatten(0, 1).numpy(), order="C"))
         core.kept = kept

@@ -82,7 +82,7 @@ F = np.zeros((4, 4), np.float32)
         ("product", (F, F, None, False, np.broadcast_to(F, F.shape)), "read-only"),
         ("product", (F, F, None, False), "takes 5 arguments"),
         ("product", (None, F, None, False, F.copy()), "NoneType"),
-        ("layers_forward", (np.array([[4, 4, 1, 0, 0, 0, 0, 0]]), F, F, None, F.copy()), "requires size >= 0"),
+        ("layers_forward", (np.array([[4, 4, 1, *[0] * 9]]), F, F, None, F.copy()), "requires size >= 0"),
         ("gather_maps", (F, np.full((1, 1), 4, np.int32), F[:1, :, None].copy()), "requires rows_fit"),
         ("evaluate", (np.array([4]), F, None, F[:, :1] + 4, *F[:2].copy(), np.tile(F, 2)), "requires action"),
     ],
@@ -97,7 +97,7 @@ def test_activations_are_accurate_and_keep_nan(name: str, exact: object) -> None
     sizes = np.concatenate([np.geomspace(1e-30, 1e30, 4001), np.linspace(0, 12, 20001), [np.nan]])
     x = np.concatenate([sizes, -sizes]).astype(np.float32)
     found = x.copy()
-    kernels().activate(ACTIVATIONS[name], found)
+    kernels().activate(ACTIVATIONS[name], 0.0, found, found)
     np.testing.assert_allclose(
         found, exact(torch.from_numpy(x).double()), rtol=5e-7, atol=0 if name == "tanh" else 1e-6
     )

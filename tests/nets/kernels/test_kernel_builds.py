@@ -26,6 +26,7 @@ EXPECTED = {
     "convolutions": "b1cc0e79170071ba",
     "bias_free": "af5f0bfbfdfedbb2",
     "tables": "4f489d60170d5339",
+    "own_layers": "6c5094e6b4cdf8fa",
     "penalties": "dd8a3a4d44d1af97",
 }
 """A change of these changes the results of recorded runs, whose deterministic replay must then be kept by a switch."""

@@ -45,7 +45,7 @@ class Distribution:
     def _add_action_noise(self, params: Array, key: int, counter: Array | None, action: Array) -> Array:
         library = self.library
         library.assign(params[:, : self.components], False, action)
-        library.activate(ACTIVATIONS["tanh"], action)
+        library.activate(ACTIVATIONS["tanh"], 0.0, action, action)
         squashed = np.empty(params.shape, F32)
         library.assign(params, False, squashed)
         library.assign(action, False, squashed[:, : self.components])
@@ -56,7 +56,7 @@ class Distribution:
     def tanh(self, x: Array) -> Array:
         """tanh with the same bits on every CPU, which NumPy's does not have."""
         y = np.array(x, order="C")
-        self.library.activate(ACTIVATIONS["tanh"], y)
+        self.library.activate(ACTIVATIONS["tanh"], 0.0, y, y)
         return y
 
     def squash(self, params: Array, key: int, counter: Array | None = None) -> tuple[Array, Array, Array]:

@@ -11,8 +11,11 @@ from slipstream.nets.kernels.parameters import F32, Parameters
 from slipstream.nets.relative_goals import RelativeGoals
 from slipstream.rollout import Array, allocate_aligned
 
-ACTIVATIONS = {"none": 0, "tanh": 1, "relu": 2, "silu": 3}  # as in c/layers.h
-NO_BIAS = -1  # in the place of its offset
+# These are as in c/activations.h and c/layers.h.
+NAMES = ("none", "tanh", "relu", "silu", "gelu", "gelu_by_tanh", "elu", "selu", "leaky_relu", "relu6", "sigmoid")
+ACTIVATIONS = {name: kind for kind, name in enumerate(NAMES)}
+NEEDING_SUMS = ("silu", "gelu", "gelu_by_tanh")
+ABSENT = -1  # in the place of a parameter's offset
 
 
 class Layer(NamedTuple):
@@ -23,9 +26,16 @@ class Layer(NamedTuple):
     weight: int
     bias: int
     activation: int
+    factor: float = 0.0
     layer_norm: bool = False
     inputs_first: bool = False
     skip_zeros: bool = True
+    gain: int = ABSENT
+    shift: int = ABSENT
+    epsilon: float = 1e-5
+
+
+LAYER = np.dtype([(name, "f8" if name in ("factor", "epsilon") else "i8") for name in Layer._fields])
 
 
 def plan_of(parameters: Parameters, prefix: str, activation: str = "none") -> list[Layer]:
@@ -51,9 +61,9 @@ class Layers:
 
     def __init__(self, parameters: Parameters, plan: Sequence[Layer]) -> None:
         self.library, self.weights, self.gradient = parameters.library, parameters.weights, parameters.gradient
-        self.plan = np.array(plan, np.int64)
+        self.plan = np.array(list(plan), LAYER).view(np.int64).reshape(len(plan), -1)
         self.inputs, self.outputs = plan[0].inputs, plan[-1].outputs
-        self.kept_per_row = sum(2 * layer.outputs + 1 for layer in plan)  # at most
+        self.kept_per_row = sum((2 + layer.layer_norm) * layer.outputs + 1 for layer in plan)  # at most
         self.rows = -1  # for which `memory` has room
         self.x = self.memory = np.zeros(0, F32)  # the inputs and activations of the last pass that was kept
 

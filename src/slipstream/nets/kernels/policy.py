@@ -52,6 +52,7 @@ class CompiledPolicy:
 
     resting: tuple[tuple[int, int], ...] = ()
     beginnings = (0,)  # of each network in the flat vector
+    after_core: Layers | None = None  # layers that both heads share
     units: tuple[Array, Array] | None = None  # a diagonal matrix and a bias, from the network's Gaussian to the raw one
 
     def __init__(
@@ -96,18 +97,18 @@ class CompiledPolicy:
             self.log_std = flat.get_weight("log_std")[None]
             self.by_log_std = flat.get_gradient("log_std")
 
-        self.lstm: lstm.CompiledLSTM | None = None
+        self.core: lstm.CompiledCore | None = None
         self.state_size = 0
         if net.core == "lstm":
             weights = [*map(flat.get_weight, lstm.NAMES)]
-            self.lstm = lstm.CompiledLSTM(self.library, weights, [*map(flat.get_gradient, lstm.NAMES)])
-            self.state_size = 2 * net.core_size
+            self.core = lstm.CompiledLSTM(self.library, weights, [*map(flat.get_gradient, lstm.NAMES)])
+            self.state_size = self.core.state_size
 
         self.encoder: CompiledTorso = self.kind.make_compiled(flat, "torso", of_actor, net)
         self.torso: Layers | None = None
         self.pi: CompiledHead
         own_head = self.encoder.make_head()
-        if self.shared or self.lstm is not None or own_head is not None:
+        if self.shared or self.core is not None or own_head is not None:
             self.pi = own_head or Layers(flat, plan_of(flat, "pi."))
             if self.encoder.layers:
                 self.torso = Layers(flat, self.encoder.layers)
@@ -121,7 +122,7 @@ class CompiledPolicy:
             value_layers = self.value_encoder.layers + value_layers
         self.v = Layers(flat, value_layers)
 
-        self.recordable = self.encoder.recordable and self.lstm is None  # kernels alone compute its gradient
+        self.recordable = self.encoder.recordable and self.core is None  # kernels alone compute its gradient
         self.acts_in_kernels = self.recordable and not self.encoder.learns
         # whether `pi` takes observations as they are
         self.direct = self.recordable and not self.encoder.learns and self.torso is None and self.own is None
@@ -147,10 +148,12 @@ class CompiledPolicy:
         x = self.encoder.encode(obs, rows, keep)
         if self.torso is not None:
             x = self.torso.forward(x, keep)
-        if self.lstm is not None:
+        if self.core is not None:
             assert state is not None
             assert starts is not None
-            x, state = self.lstm.forward(x, state, starts.reshape(-1, len(state)), keep)
+            x, state = self.core.forward(x, state, starts.reshape(-1, len(state)), keep)
+        if self.after_core is not None:
+            x = self.after_core.forward(x, keep)
         return x, state
 
     def _compute_parameters(self, x: Array, keep: bool) -> Array:
@@ -224,7 +227,7 @@ class CompiledPolicy:
         if value is not None and self.value_encoder is not None:
             _backpropagate(self.v, value.reshape(-1, 1), self.value_encoder)
             value = None
-        if self.torso is None and self.lstm is None and not self.encoder.learns:  # the heads read the observations
+        if self.torso is None and self.core is None and not self.encoder.learns:  # the heads read the observations
             if value is not None:
                 self.v.backward(value.reshape(-1, 1))
             self.pi.backward(by_params)
@@ -232,8 +235,10 @@ class CompiledPolicy:
         grad = self.pi.backpropagate_to_inputs(by_params)
         if value is not None:
             self.library.assign(self.v.backpropagate_to_inputs(value.reshape(-1, 1)), True, grad)
-        if self.lstm is not None:
-            grad = self.lstm.backward(grad)
+        if self.after_core is not None:
+            grad = self.after_core.backpropagate_to_inputs(grad)
+        if self.core is not None:
+            grad = self.core.backward(grad)
         if self.torso is None:
             self.encoder.backward(grad)
         else:

@@ -10,19 +10,21 @@ from itertools import takewhile
 import numpy as np
 
 from slipstream.nets.images import is_large_image
-from slipstream.nets.kernels import lstm
 from slipstream.nets.kernels.distributions import Distribution
-from slipstream.nets.kernels.layers import ACTIVATIONS, NO_BIAS, Layer, Layers
+from slipstream.nets.kernels.gru import CompiledGRU
+from slipstream.nets.kernels.layers import ABSENT, ACTIVATIONS, Layer, Layers
 from slipstream.nets.kernels.library import Library
+from slipstream.nets.kernels.lstm import CompiledLSTM
 from slipstream.nets.kernels.parameters import F32, Parameters
 from slipstream.nets.kernels.policy import CompiledPolicy
-from slipstream.nets.own.plan import CONVOLUTION, LINEAR, LSTM, Plan, Step
+from slipstream.nets.own.plan import ACTIVATION, CONVOLUTION, LINEAR, LSTM, NORMALIZATION, RECURRENT, Plan, Step
 from slipstream.nets.own.task import PREFIX, Task
-from slipstream.nets.torsos.convolutions.compiled import CompiledConvolutions, covers_layers
+from slipstream.nets.torsos.convolutions.compiled import CompiledConvolutions, Convolution, covers_layers
 from slipstream.nets.torsos.kind import CompiledTorso
 from slipstream.rollout import Array
 
 SCALE_TOLERANCE = 1e-6
+DENSE = (LINEAR, NORMALIZATION, ACTIVATION)  # the kinds that `Layers` computes
 
 
 class PlainInputs(CompiledTorso):
@@ -48,9 +50,9 @@ class NoValue:
 
 
 def _split_shared(plan: Plan) -> tuple[list[Step], list[Step], list[Step]]:
-    """Return the convolutions, the linear layers after them, and the rest."""
+    """Return the convolutions, the dense layers after them, and the rest."""
     convolutions = list(takewhile(lambda step: step.kind == CONVOLUTION, plan.shared))
-    linear = list(takewhile(lambda step: step.kind == LINEAR, plan.shared[len(convolutions) :]))
+    linear = list(takewhile(lambda step: step.kind in DENSE, plan.shared[len(convolutions) :]))
     return convolutions, linear, plan.shared[len(convolutions) + len(linear) :]
 
 
@@ -67,16 +69,14 @@ def find_uncovered_layer(plan: Plan, task: Task) -> str:
     """Name a layer that the kernels cannot compute in its place; the text is empty if there is none."""
     convolutions, _, rest = _split_shared(plan)
     for step in [*plan.policy, *(plan.value or ())]:
-        if step.kind != LINEAR:
+        if step.kind not in DENSE:
             return f"{_name_layer(step)}, which the actor and the critic do not share"
     for number, step in enumerate(rest):
-        if number or step.kind != LSTM:
+        if step.kind not in (DENSE if number else RECURRENT):
             return f"{_name_layer(step)} at its place among the shared layers"
     for step in convolutions:
         if not (task.has_bytes and is_large_image(task.shape)):
             return f"{_name_layer(step)} on other observations than large images of bytes"
-        if step.activation != "relu":
-            return f"{_name_layer(step)} without a ReLU"
     if convolutions and not covers_layers(_size_convolutions(plan, convolutions)):
         return f"the sizes of {_name_layer(convolutions[0])} and the convolutions after it"
     return ""
@@ -113,34 +113,42 @@ class TracedPolicy(CompiledPolicy):
             factors = np.concatenate([1 / task.stretch, np.ones_like(task.stretch)])
             self.units = np.diag(factors), -np.concatenate([task.middle / task.stretch, np.log(task.stretch)])
 
-        convolutions, linear, recurrent = _split_shared(plan)
+        convolutions, linear, rest = _split_shared(plan)
         self.encoder = PlainInputs(plan.scale, task.has_bytes)
         if convolutions:
             sizes = _size_convolutions(plan, convolutions)
-            names = [step.parameters for step in convolutions]
-            self.encoder = CompiledConvolutions(flat, task.shape, sizes, False, names=names, scale=255 * plan.scale)
+            own = [Convolution(step.parameters, step.activation, step.factor, step.padding) for step in convolutions]
+            self.encoder = CompiledConvolutions(flat, task.shape, sizes, False, own=own, scale=255 * plan.scale)
         self.torso = self._make_layers(linear) if linear else None
-        self.lstm = None
+        self.core = None
         self.state_size = 0
-        for step in recurrent:
-            weights, gradients = ([*map(get, step.parameters)] for get in (flat.get_weight, flat.get_gradient))
-            self.lstm = lstm.CompiledLSTM(self.library, weights, gradients)
-            self.state_size = 2 * self.lstm.size
+        if rest:
+            weights, gradients = ([*map(get, rest[0].parameters)] for get in (flat.get_weight, flat.get_gradient))
+            self.core = (CompiledLSTM if rest[0].kind == LSTM else CompiledGRU)(self.library, weights, gradients)
+            self.state_size = self.core.state_size
+        self.after_core = self._make_layers(rest[1:]) if rest[1:] else None
         self.pi = self._make_layers(plan.policy)
         self.v = NoValue() if plan.value is None else self._make_layers(plan.value)  # type: ignore[assignment]
         self.shared = bool(plan.shared) or plan.value is None
         self.value_encoder = None if self.shared else self.encoder
 
-        self.recordable = self.encoder.recordable and self.lstm is None
+        self.recordable = self.encoder.recordable and self.core is None
         self.acts_in_kernels = self.recordable
         self.direct = self.recordable and self.torso is None
 
     def _make_layers(self, steps: list[Step]) -> Layers:
-        plan = []
-        for step in steps:
-            weight, *bias = (self.flat.places[name] for name in step.parameters)
-            inputs, outputs = weight.shape if step.inputs_first else weight.shape[::-1]
-            offset = bias[0].offset if bias else NO_BIAS
-            activation = ACTIVATIONS[step.activation]
-            plan.append(Layer(inputs, outputs, weight.offset, offset, activation, inputs_first=step.inputs_first))
-        return Layers(self.flat, plan)
+        return Layers(self.flat, [self._make_layer(step) for step in steps])
+
+    def _make_layer(self, step: Step) -> Layer:
+        places = self.flat.places
+        first, second, *_ = (places[name].offset if name else ABSENT for name in (*step.parameters, "", ""))
+        layer = Layer(step.width, step.width, ABSENT, ABSENT, ACTIVATIONS[step.activation], step.factor)
+        if step.kind == NORMALIZATION:
+            return layer._replace(layer_norm=True, gain=first, shift=second, epsilon=step.epsilon)
+        if step.kind == LINEAR:
+            shape = places[step.parameters[0]].shape
+            inputs, outputs = shape if step.inputs_first else shape[::-1]
+            return layer._replace(
+                inputs=inputs, outputs=outputs, weight=first, bias=second, inputs_first=step.inputs_first
+            )
+        return layer

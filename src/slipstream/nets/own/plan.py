@@ -8,18 +8,33 @@ from slipstream.config.values import Json
 
 CONVOLUTION = "convolution"
 LINEAR = "linear"
+NORMALIZATION = "normalization"
+ACTIVATION = "activation"
 LSTM = "lstm"
+GRU = "gru"
+RECURRENT = (LSTM, GRU)
 
 
 @dataclass(frozen=True)
 class Step:
-    """A layer with its activation. `parameters` are the names of its weight and its bias, or of the four of an LSTM."""
+    """A layer with its activation. One of the kind `ACTIVATION` has nothing else.
+
+    Attributes:
+        parameters: the names of a weight and its bias, or the four of a recurrent layer. A normalization has two, of
+            which an absent one is empty.
+        factor: of the activation's negative side.
+        width: of a layer without a matrix.
+    """
 
     kind: str
     parameters: tuple[str, ...]
     activation: str = "none"
     stride: int = 0
     inputs_first: bool = False
+    factor: float = 0.0
+    padding: int = 0
+    width: int = 0
+    epsilon: float = 0.0
 
 
 @dataclass(frozen=True)

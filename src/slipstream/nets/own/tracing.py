@@ -2,13 +2,15 @@
 
 The result is a hypothesis, which `examination.py` compares with torch. That comparison shows any misuse of a smooth
 operation, but not of one such as `clamp`, which may act only on other values. So only smooth ones are passed over.
+Nor does it show a small change of an argument, so arguments are read.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
+from numbers import Real
 from typing import Any
 
 import torch
@@ -24,7 +26,7 @@ from slipstream.nets.own.draws import ROWS, draw_observations, draw_state
 from slipstream.nets.own.form import DISTRIBUTION, call_module
 from slipstream.nets.own.keras_model import KerasModule
 from slipstream.nets.own.parameters import read_gaussian, unwrap_distribution
-from slipstream.nets.own.plan import CONVOLUTION, LINEAR, LSTM, Plan, Step
+from slipstream.nets.own.plan import ACTIVATION, CONVOLUTION, GRU, LINEAR, LSTM, NORMALIZATION, RECURRENT, Plan, Step
 from slipstream.nets.own.policy import OwnPolicy
 
 SHAPING = "view reshape flatten squeeze unsqueeze contiguous permute transpose t float to as_tensor clone getitem get"
@@ -32,7 +34,11 @@ OF_DISTRIBUTIONS = "softmax log_softmax logsumexp sub sum div exp expand expand_
 PASSED_OVER = {*SHAPING.split(), *OF_DISTRIBUTIONS.split()}
 SCALING = {"mul", "rmul", "truediv", "true_divide", "divide", "multiply"}
 READING_VALUES = {"bool", "item", "tolist", "numpy", "array", "int", "index", "float"}
-ACTIVATIONS = {"relu", "tanh", "silu"}
+PLAIN_ACTIVATIONS = {"relu", "relu6", "tanh", "sigmoid", "silu", "selu"}
+CELLS = {"lstm_cell": LSTM, "lstm": LSTM, "gru_cell": GRU, "gru": GRU}
+LAYERS = {"linear", "matmul", "conv2d", "layer_norm", *CELLS}
+HIDING = {"layer_norm", "relu6", "hardtanh"}  # the drawn values may not show a factor before these
+UNKNOWN = "?"  # in the place of a parameter's name
 Chain = tuple[Step, ...]
 
 
@@ -71,6 +77,7 @@ class Tracer(TorchFunctionMode):
     Attributes:
         uncovered: the first operation that the kernels lack, with its layer.
         first_input: the largest number that the first layer has got.
+        altered: the tensors on whose way some arithmetic was passed over, other than the first layer's scale.
     """
 
     def __init__(self, policy: OwnPolicy) -> None:
@@ -80,6 +87,7 @@ class Tracer(TorchFunctionMode):
         self.layers = RunningLayers()
         self.uncovered = ""
         self.first_input: float | None = None
+        self.altered: set[int] = set()
 
     def __torch_function__(
         self, func: Callable[..., Any], types: object, args: Any = (), kwargs: Mapping[str, Any] | None = None
@@ -91,13 +99,19 @@ class Tracer(TorchFunctionMode):
         if not given or not (made or name in READING_VALUES):
             return result
         chain = max(map(self.get_chain, given), key=len)
-        if self.first_input is None and name in ("linear", "matmul", "conv2d", "lstm_cell", "lstm"):
-            self.first_input = float(given[0].detach().abs().max())
-        extended = self._extend(chain, name, args, kwargs or {}, given) if made else None
+        is_altered = any(id(each) in self.altered for each in given)
+        if name in LAYERS and not chain:
+            largest = float(given[0].detach().abs().max())
+            self.first_input = largest if self.first_input is None else self.first_input
+            is_altered = largest != self.first_input or (is_altered and name == "layer_norm")
+        is_hidden = is_altered and name in HIDING
+        extended = self._extend(chain, name, args, kwargs or {}, given) if made and not is_hidden else None
         if extended is None and not self.uncovered:
-            self.uncovered = self.layers.locate(name)
+            self.uncovered = self.layers.locate(f"arithmetic before {name}" if is_hidden else name)
         for tensor in made:
             self.chains[id(tensor)] = tensor, extended or chain
+            if is_altered or (extended == chain and name not in SHAPING.split()):
+                self.altered.add(id(tensor))
         return result
 
     def get_chain(self, tensor: Tensor) -> Chain:
@@ -108,18 +122,34 @@ class Tracer(TorchFunctionMode):
         self, chain: Chain, name: str, args: Any, kwargs: Mapping[str, Any], given: list[Tensor]
     ) -> Chain | None:
         own = tuple(self.names[id(each)] for each in given if id(each) in self.names)
-        last = chain[-1] if chain and chain[-1].activation == "none" and chain[-1].kind != LSTM else None
+        last = chain[-1] if chain and chain[-1].activation == "none" and chain[-1].kind not in RECURRENT else None
         if name in ("linear", "matmul") and own:
             return *chain, Step(LINEAR, own, inputs_first=name == "matmul")
         if name == "add" and last and len(last.parameters) == len(own) == 1:  # Keras adds a bias by itself
             return *chain[:-1], replace(last, parameters=last.parameters + own)
-        if name == "conv2d" and own and (stride := _read_stride(args, kwargs)):
-            return *chain, Step(CONVOLUTION, own, stride=stride)
-        if name in ("lstm_cell", "lstm") and len(own) == 4:
-            return *chain, Step(LSTM, own)
-        if name in ACTIVATIONS and last:
-            return *chain[:-1], replace(last, activation=name)
+        if name == "conv2d" and own and (window := _read_window(args, kwargs)):
+            return *chain, Step(CONVOLUTION, own, stride=window[0], padding=window[1])
+        if name == "layer_norm" and (step := self._read_normalization(args, kwargs)):
+            return *chain, step
+        if name in CELLS and len(own) == 4:
+            return *chain, Step(CELLS[name], own)
+        if chain and (activation := _read_activation(name, args, kwargs)):
+            if last:
+                return *chain[:-1], replace(last, activation=activation[0], factor=activation[1])
+            if chain[-1].kind in RECURRENT:
+                return *chain, Step(ACTIVATION, (), activation[0], factor=activation[1], width=given[0].shape[-1])
         return chain if name in PASSED_OVER or (name in SCALING and not chain) or _is_ratio(name, given) else None
+
+    def _read_normalization(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Step | None:
+        """Return None unless it normalizes the last axis, and its affine map consists of parameters."""
+        _, shape, *affine, epsilon = _bind(
+            args, kwargs, input=None, normalized_shape=(), weight=None, bias=None, eps=1e-5
+        )
+        names = tuple("" if each is None else self.names.get(id(each), UNKNOWN) for each in affine)
+        width, *others = tree_leaves([*shape] if isinstance(shape, Sequence) else shape)
+        if others or UNKNOWN in names or not isinstance(epsilon, Real):
+            return None
+        return Step(NORMALIZATION, names, width=int(width), epsilon=float(epsilon))
 
 
 def _is_ratio(name: str, given: list[Tensor]) -> bool:
@@ -127,13 +157,43 @@ def _is_ratio(name: str, given: list[Tensor]) -> bool:
     return name == "truediv" and len(given) == 2
 
 
-def _read_stride(args: Any, kwargs: Mapping[str, Any]) -> int:
-    """Return the stride of a plain convolution with square windows, or else 0."""
-    values = {"stride": 1, "padding": 0, "dilation": 1, "groups": 1}
-    values |= dict(zip(values, args[3:], strict=False)) | {name: kwargs[name] for name in values if name in kwargs}
-    stride, padding, dilation, groups = (set(tree_leaves(each)) for each in values.values())
-    is_plain = padding <= {0, "valid"} and dilation == groups == {1} and args[1].shape[2] == args[1].shape[3]
-    return int(stride.pop()) if is_plain and len(stride) == 1 else 0
+def _bind(args: Sequence[object], kwargs: Mapping[str, object], **defaults: object) -> list[object]:
+    """Return the values of a function's first parameters, which `defaults` lists in their order."""
+    given = defaults | dict(zip(defaults, args, strict=False)) | dict(kwargs)
+    return [given[name] for name in defaults]
+
+
+def _read_activation(name: str, args: Sequence[object], kwargs: Mapping[str, object]) -> tuple[str, float] | None:
+    """Return the kernels' name of an activation and its factor, or None if they lack it with these arguments."""
+    others: list[object] = []
+    factor: object = None
+    if name in PLAIN_ACTIVATIONS:
+        return name, 0.0
+    if name == "hardtanh" and _bind(args[1:], kwargs, min_val=-1, max_val=1) == [0, 6]:  # as nn.ReLU6 calls it
+        return "relu6", 0.0
+    if name == "gelu":
+        return "gelu" if _bind(args[1:], kwargs, approximate="none") == ["none"] else "gelu_by_tanh", 0.0
+    if name == "leaky_relu":
+        (factor,) = _bind(args[1:], kwargs, negative_slope=0.01)
+    if name == "elu":  # the second positional argument is `inplace` in F.elu, which passes it on by name
+        factor, *others = _bind(args[1:], kwargs, alpha=1, scale=1, input_scale=1)
+    if isinstance(factor, Real) and float(factor) >= 0 and all(each == 1 for each in others):
+        return name, float(factor)
+    return None
+
+
+def _read_window(args: Sequence[object], kwargs: Mapping[str, object]) -> tuple[int, int] | None:
+    """Return the stride and the padding of a plain convolution that treats both axes alike, or else None."""
+    _, weight, _, *sizes = _bind(
+        args, kwargs, input=None, weight=None, bias=None, stride=1, padding=0, dilation=1, groups=1
+    )
+    assert isinstance(weight, Tensor)
+    side = weight.shape[2]
+    by_name = {"valid": 0, "same": (side - 1) / 2}
+    stride, padding, dilation, groups = ({by_name.get(size, size) for size in tree_leaves(each)} for each in sizes)
+    if side != weight.shape[3] or len(stride) > 1 or len(padding) > 1 or dilation | groups != {1} or min(padding) % 1:
+        return None
+    return int(min(stride)), int(min(padding))
 
 
 def trace_module(policy: OwnPolicy) -> tuple[Tracer, list[Any]]:

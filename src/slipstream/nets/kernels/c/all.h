@@ -7,8 +7,10 @@
 #include "elementary.h"
 #include "matrix.h"
 #include "product.h"
+#include "activations.h"
 #include "layers.h"
 #include "lstm.h"
+#include "gru.h"
 #include "tables.h"
 #include "convolution.h"
 #include "random.h"
@@ -30,8 +32,8 @@
 const Kernel TABLE[] = {
     ENTRY(dot), ENTRY(standardize), ENTRY(stretch),
     ENTRY(assign), ENTRY(sum_rows), ENTRY(take), ENTRY(take_flags), ENTRY(orthonormalize), ENTRY(product),
-    ENTRY(activate), ENTRY(relu_backward), ENTRY(layers_forward), ENTRY(layers_backward),
-    ENTRY(lstm_forward), ENTRY(lstm_backward),
+    ENTRY(activate), ENTRY(activate_backward), ENTRY(layers_forward), ENTRY(layers_backward),
+    ENTRY(lstm_forward), ENTRY(lstm_backward), ENTRY(gru_forward), ENTRY(gru_backward),
     ENTRY(mark_padding), ENTRY(pack_rows), ENTRY(rows_forward), ENTRY(rows_backward), ENTRY(pool_rows),
     ENTRY(pool_backward), ENTRY(unpack_rows), ENTRY(unpack_backward),
     ENTRY(compare_pixels), ENTRY(select_windows), ENTRY(gather_pixels), ENTRY(gather_windows), ENTRY(scatter_windows),

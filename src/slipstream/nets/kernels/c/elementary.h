@@ -31,9 +31,15 @@ INLINE float exponential(float x) {
     return x < -86 ? 0 : x > 88 ? INFINITY : y;
 }
 
-INLINE float hyperbolic_tangent(float x) {
+/* For x from -86 to 88. */
+INLINE float exponential_minus_1(float x) {
     float power;
-    const float rest = reduced_expm1(2 * clamp(x, -10, 10), &power), expm1 = fmaf(rest, power, power - 1);
+    const float rest = reduced_expm1(x, &power);
+    return fmaf(rest, power, power - 1);
+}
+
+INLINE float hyperbolic_tangent(float x) {
+    const float expm1 = exponential_minus_1(2 * clamp(x, -10, 10));
     return expm1 / (expm1 + 2);
 }
 

@@ -1,31 +1,37 @@
 /* A chain of fully connected layers, forward and backward, on the flat vectors of weights and gradients. */
 
-enum { IDENTITY, TANH, RELU, SILU };
 enum { BATCH = 96 }; /* rows at a time where no activations are kept, so that they stay in the cache */
 
-/* One row of a plan; `layers.py` makes them. */
+/* One row of a plan; `layers.py` makes them. A layer is a product, a layer normalization and an activation. */
 typedef struct {
     Index inputs, outputs;
-    Index weight, bias; /* offsets in the flat vectors; a negative `bias`: the layer has none */
-    Index activation, layer_norm;
+    Index weight, bias; /* offsets in the flat vectors; a negative one: the layer has no product, or no bias */
+    Activation activation;
+    Index layer_norm;
     Index inputs_first; /* the weights are [inputs, outputs], not [outputs, inputs] */
     Index skip_zeros;
+    Index gain, shift; /* offsets of the normalization's affine map, each negative if it is absent */
+    double epsilon;
 } Layer;
 
-/* What the forward pass of a layer keeps, each `[rows, outputs]` but the last. */
+/* What the forward pass of a layer keeps, each `[rows, outputs]` but the last. Some share their memory. */
 typedef struct {
-    float *outputs, *sums; /* after and before the activation; the same memory where the gradient needs no sums */
-    float *inverse_std;    /* [rows], of layer normalization */
+    float *outputs, *sums; /* after and before the activation */
+    float *normalized;     /* before the affine map; the product's result is normalized in place */
+    float *inverse_std;    /* [rows] */
 } Kept;
 
-INLINE bool keeps_sums(const Layer *l) { return l->layer_norm || l->activation == SILU; }
+INLINE bool is_affine(const Layer *l) { return l->layer_norm && (l->gain >= 0 || l->shift >= 0); }
+INLINE bool is_product_alone(const Layer *l) { return l->weight >= 0 && !l->layer_norm && !l->activation.kind; }
+INLINE bool keeps_sums(const Layer *l) { return needs_sums(l->activation) || (l->layer_norm && !is_affine(l)); }
 
 INLINE Index kept_size(const Layer *l, Index rows) {
-    return round_up(rows * (keeps_sums(l) ? 2 * l->outputs + 1 : l->outputs), 16);
+    return round_up(rows * ((1 + keeps_sums(l) + is_affine(l)) * l->outputs + !!l->layer_norm), 16);
 }
 
 INLINE Kept kept_at(const Layer *l, float *at, Index rows) {
-    return keeps_sums(l) ? (Kept){at, at + rows * l->outputs, at + 2 * rows * l->outputs} : (Kept){at, at, NULL};
+    float *sums = at + keeps_sums(l) * rows * l->outputs, *normalized = sums + is_affine(l) * rows * l->outputs;
+    return (Kept){at, sums, normalized, normalized + rows * l->outputs};
 }
 
 /* The weights of a layer, or their gradients, as [inputs, outputs]. */
@@ -38,25 +44,13 @@ INLINE Matrix weights_of(const Layer *l, const float *flat) {
 static Index plan_size(const Layer *plan, Index layers, Index weights, Index inputs, Index outputs, Index rows) {
     Index size = 0;
     for (const Layer *l = plan; l < plan + layers; inputs = l++->outputs) {
-        if (l->inputs != inputs || l->outputs < 1 || l->weight < 0) return -1;
-        if (l->bias >= 0 && l->outputs > weights - l->bias) return -1;
-        if (l->inputs > (weights - l->weight) / l->outputs) return -1;
+        if (l->inputs != inputs || l->outputs < 1) return -1;
+        if (l->weight < 0 ? l->inputs != l->outputs : l->inputs > (weights - l->weight) / l->outputs) return -1;
+        const Index vectors[] = {l->bias, l->gain, l->shift};
+        FOR(i, 3) if (vectors[i] >= 0 && l->outputs > weights - vectors[i]) return -1;
         size += kept_size(l, rows);
     }
     return layers && inputs == outputs ? size : -1;
-}
-
-static void apply_activation(Index kind, const float *sums, float *y, Index n) {
-    if (kind == SILU) FOR(i, n) y[i] = sums[i] * sigmoid(sums[i]);
-    else if (sums != y) memcpy(y, sums, n * sizeof(float));
-    if (kind == TANH) FOR(i, n) y[i] = hyperbolic_tangent(y[i]);
-    if (kind == RELU) FOR(i, n) y[i] = y[i] < 0 ? 0 : y[i];
-}
-
-static void through_activation(Index kind, const float *sums, const float *y, float *restrict gradient, Index n) {
-    if (kind == TANH) FOR(i, n) gradient[i] *= fmaf(-y[i], y[i], 1);
-    if (kind == RELU) FOR(i, n) gradient[i] = y[i] <= 0 ? 0 : gradient[i];
-    if (kind == SILU) FOR(i, n) gradient[i] *= fmaf(sigmoid(sums[i]), 1 - y[i], y[i]);
 }
 
 static float mean_of(const float *x, Index n) {
@@ -67,13 +61,36 @@ static float mean_of(const float *x, Index n) {
     return total / n;
 }
 
-/* Layer normalization without an affine map (Ba et al. 2016), in place; returns 1 / std. */
-static float normalize_row(float *x, Index n) {
-    const float mean = mean_of(x, n);
-    FOR(i, n) x[i] -= mean;
-    const float inverse = 1 / sqrtf(dot_product(x, x, n) / n + 1e-5f);
-    FOR(i, n) x[i] *= inverse;
-    return inverse;
+/* Layer normalization (Ba et al. 2016), from `kept.normalized` to `kept.sums`. */
+static void normalize_rows(const Layer *l, const float *weights, Kept kept, Index rows) {
+    const Index n = l->outputs;
+    FOR(r, rows) {
+        float *x = kept.normalized + r * n;
+        const float mean = mean_of(x, n);
+        FOR(i, n) x[i] -= mean;
+    }
+    FOR(r, rows) kept.inverse_std[r] = dot_product(kept.normalized + r * n, kept.normalized + r * n, n);
+    FOR(r, rows) kept.inverse_std[r] = 1 / sqrtf(kept.inverse_std[r] / n + (float)l->epsilon);
+    FOR(r, rows) {
+        float *x = kept.normalized + r * n, *y = kept.sums + r * n;
+        const float inverse = kept.inverse_std[r];
+        FOR(i, n) x[i] *= inverse;
+        if (!is_affine(l)) continue;
+        if (l->gain >= 0) FOR(i, n) y[i] = x[i] * weights[l->gain + i];
+        else memcpy(y, x, n * sizeof(float));
+        if (l->shift >= 0) FOR(i, n) y[i] += weights[l->shift + i];
+    }
+}
+
+/* Pass `g` through the affine map, in place, and set the map's gradients from the first `learned` rows. */
+static void through_affine_map(const Layer *l, const float *weights, float *gradient, const float *normalized, Matrix g,
+                               Index learned) {
+    const Index n = l->outputs;
+    if (l->shift >= 0) add_rows(block(g, 0, learned, 0, n), memset(gradient + l->shift, 0, n * sizeof(float)));
+    if (l->gain < 0) return;
+    float *restrict by_gain = memset(gradient + l->gain, 0, n * sizeof(float));
+    FOR(r, learned) FOR(i, n) by_gain[i] = fmaf(g.at[r * n + i], normalized[r * n + i], by_gain[i]);
+    FOR(r, g.rows) FOR(i, n) g.at[r * n + i] *= weights[l->gain + i];
 }
 
 static void through_normalization(const float *y, float inverse, float *restrict gradient, Index n) {
@@ -86,9 +103,10 @@ static bool forward(const Layer *plan, Index layers, const float *weights, Matri
     for (const Layer *l = plan; l < plan + layers; memory += kept_size(l++, rows)) {
         const Kept kept = kept_at(l, memory, rows);
         const Matrix bias = l->bias < 0 ? ABSENT : repeated(weights + l->bias, rows, l->outputs);
-        if (!multiply(x, weights_of(l, weights), bias, row_major(kept.sums, rows, l->outputs), l->skip_zeros))
-            return false;
-        if (l->layer_norm) FOR(i, rows) kept.inverse_std[i] = normalize_row(kept.sums + i * l->outputs, l->outputs);
+        const Matrix product = row_major(kept.normalized, rows, l->outputs);
+        if (l->weight < 0) copy(x, product);
+        else if (!multiply(x, weights_of(l, weights), bias, product, l->skip_zeros)) return false;
+        if (l->layer_norm) normalize_rows(l, weights, kept, rows);
         apply_activation(l->activation, kept.sums, kept.outputs, rows * l->outputs);
         x = row_major(kept.outputs, rows, l->outputs);
     }
@@ -165,9 +183,14 @@ KERNEL(layers_backward, const int64_t *plan OF(L, F); const float *weights OF(W)
         const Kept kept = kept_at(l, (float *)a.memory + end, a.N);
         const Index O = l->outputs, skipped = a.first * O;
         through_activation(l->activation, kept.sums + skipped, kept.outputs + skipped, g.at, a.M * O);
+        const float *normalized = kept.normalized + skipped;
+        if (is_affine(l)) through_affine_map(l, a.weights, a.gradient, normalized, g, a.learned);
         if (l->layer_norm)
-            FOR(r, a.M)
-                through_normalization(kept.sums + skipped + r * O, kept.inverse_std[a.first + r], g.at + r * O, O);
+            FOR(r, a.M) through_normalization(normalized + r * O, kept.inverse_std[a.first + r], g.at + r * O, O);
+        if (l->weight < 0) {
+            if (!i && a.by_inputs.at) copy(block(g, a.M - a.J, a.J, a.I - a.C, a.C), a.by_inputs);
+            continue;
+        }
 
         const Matrix inputs = i ? row_major(a.memory + end - kept_size(l - 1, a.N), a.N, l->inputs) : a.x;
         const Matrix seen = block(inputs, a.first, a.learned, 0, l->inputs), own = block(g, 0, a.learned, 0, O);
@@ -177,8 +200,8 @@ KERNEL(layers_backward, const int64_t *plan OF(L, F); const float *weights OF(W)
             memset(a.gradient + l->bias, 0, O * sizeof(float));
             add_rows(own, a.gradient + l->bias);
         }
-        const bool under_one_output = i && i == a.L - 2 && a.O == 1 && l[1].activation == IDENTITY && !l[1].layer_norm;
-        if (under_one_output && l->activation == RELU && !l->layer_norm && l->skip_zeros && O >= 2 * SIDE) {
+        const bool under_one_output = i && i == a.L - 2 && a.O == 1 && is_product_alone(l + 1);
+        if (under_one_output && l->activation.kind == RELU && !l->layer_norm && l->skip_zeros && O >= 2 * SIDE) {
             const float *weight = a.weights + l[1].weight;
             done = through_usual_units(g, kept.outputs + skipped, a.by_outputs, weight, seen, back, dw, next);
         } else {
@@ -195,20 +218,4 @@ KERNEL(layers_backward, const int64_t *plan OF(L, F); const float *weights OF(W)
     }
     deallocate(room);
     return done ? DONE : NO_MEMORY;
-}
-
-/* An activation function, in place. */
-KERNEL(activate, Index kind; float *x OF(N); Size N) {
-    apply_activation(a.kind, a.x, a.x, a.N);
-    return DONE;
-}
-
-/* Pass a gradient through the ReLU that gave `y`, in place, and set the gradient of the biases before it. */
-KERNEL(relu_backward, const float *y OF(N, C); float *gradient OF(N, C); OPTIONAL float *by_bias OF(C);
-       Size N, C) {
-    through_activation(RELU, a.y, a.y, a.gradient, a.N * a.C);
-    if (!a.by_bias) return DONE;
-    memset(a.by_bias, 0, a.C * sizeof(float));
-    add_rows(row_major(a.gradient, a.N, a.C), a.by_bias);
-    return DONE;
 }

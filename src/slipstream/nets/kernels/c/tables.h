@@ -67,7 +67,7 @@ KERNEL(rows_forward, const float *x OF(M, I); const float *weight OF(O, I); cons
             ROWS_OF(i, n) FOR(j, a.O) a.sums[i * a.O + j] = a.biases[n * a.O + j];
         const Matrix sums = row_major(a.sums + first * a.O, a.starts[n] - first, a.O);
         done = multiply(row_major(a.x + first * a.I, sums.rows, a.I), weight, sums, sums, false);
-        apply_activation(a.activation, sums.at, a.out + first * a.O, sums.rows * a.O);
+        apply_activation((Activation){.kind = a.activation}, sums.at, a.out + first * a.O, sums.rows * a.O);
     }
     deallocate(room);
     return done ? DONE : NO_MEMORY;
@@ -82,7 +82,7 @@ KERNEL(rows_backward, const float *x OF(M, I); const float *weight OF(O, I); con
     FOR(n, a.N) {
         const Index first = a.starts[n] * a.O, size = a.starts[n + 1] * a.O - first;
         float *restrict by_bias = a.by_biases + n * a.O;
-        through_activation(a.activation, a.sums + first, a.out + first, a.grad + first, size);
+        through_activation((Activation){.kind = a.activation}, a.sums + first, a.out + first, a.grad + first, size);
         ROWS_OF(i, n) FOR(j, a.O) by_bias[j] += a.grad[i * a.O + j];
     }
     const Matrix x = row_major(a.x, a.M, a.I), grad = row_major(a.grad, a.M, a.O);

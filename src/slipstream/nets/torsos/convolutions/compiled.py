@@ -6,7 +6,8 @@ windows are gathered and multiplied as usual. So outputs and gradients are exact
 changed windows, and at worst it is that of a dense convolution.
 
 A network of the user's subtracts no background. There the first image of a batch is computed whole, and a window of
-another image that equals the first image's at the same place has the same output.
+another image that equals the first image's at the same place has the same output. The rows that
+stand for the background are then free, and the first one holds the zeros of the padding.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from itertools import pairwise
 import numpy as np
 
 from slipstream.nets import images
-from slipstream.nets.kernels.layers import ACTIVATIONS, NO_BIAS, Layer, plan_of
+from slipstream.nets.kernels.layers import ABSENT, ACTIVATIONS, NEEDING_SUMS, Layer, plan_of
 from slipstream.nets.kernels.parameters import F32, Parameters
 from slipstream.nets.torsos.kind import CompiledTorso
 from slipstream.rollout import Array, allocate_aligned
@@ -43,7 +44,27 @@ def _plan_normalized_layer(parameters: Parameters) -> list[Layer]:
     """Plan the twin of `module.NormalizedLinear`, with its ReLU."""
     weight = parameters.places["torso.fc.weight"]
     inputs, outputs = weight.shape
-    return [Layer(inputs, outputs, weight.offset, NO_BIAS, ACTIVATIONS["relu"], layer_norm=True, inputs_first=True)]
+    return [Layer(inputs, outputs, weight.offset, ABSENT, ACTIVATIONS["relu"], layer_norm=True, inputs_first=True)]
+
+
+def _pad_maps(maps: Array, padding: int) -> Array:
+    """Surround the last two axes with zeros."""
+    if not padding:
+        return maps
+    *others, height, width = maps.shape
+    padded = np.zeros((*others, height + 2 * padding, width + 2 * padding), maps.dtype)
+    padded[..., padding:-padding, padding:-padding] = maps
+    return padded
+
+
+@dataclass(frozen=True)
+class Convolution:
+    """A layer apart from its sizes. Only a network of the user's may have padding."""
+
+    parameters: tuple[str, ...]  # the names of its weight and its bias
+    activation: str = "relu"
+    factor: float = 0.0  # of the activation
+    padding: int = 0
 
 
 @dataclass
@@ -51,9 +72,10 @@ class ConvolutionStage:
     """One layer in one pass; c/convolution.h describes rows and windows."""
 
     side: int
-    rows: Array  # [N, Y, X]
+    rows: Array  # [N, Y, X], with the padding of the next layer
     windows: Array  # [R, 3]
     weights: Array  # [channels, K], in the order in which patches are gathered
+    sums: Array  # before the activation; `outputs` itself, unless the gradient needs both
     outputs: Array  # [R, channels]
 
 
@@ -70,13 +92,15 @@ class CompiledConvolutions(CompiledTorso):
         centre: bool,
         bias_free: bool = False,
         *,
-        names: Sequence[tuple[str, ...]] = (),
+        own: Sequence[Convolution] = (),
         scale: float = 1.0,
     ) -> None:
-        """`names`: of each layer's parameters in a network of the user's, whose input is `scale` * bytes / 255."""
+        """`own`: the layers of a network of the user's, whose input is `scale` * bytes / 255."""
         kinds = ("weight",) if bias_free else ("weight", "bias")
-        self.names = names or [tuple(f"torso.layers.{i}.{kind}" for kind in kinds) for i in range(len(convolutions))]
-        self.follows_first = bool(names)
+        names = (tuple(f"torso.layers.{i}.{kind}" for kind in kinds) for i in range(len(convolutions)))
+        self.each = own or [*map(Convolution, names)]
+        self.paddings = [*(layer.padding for layer in self.each), 0]
+        self.follows_first = bool(own)
         self.scale = np.float32(scale)
         self.parameters, self.library, self.centre = parameters, parameters.library, centre
         *planar, self.channels_last = images.require_image_layout(shape)
@@ -85,6 +109,7 @@ class CompiledConvolutions(CompiledTorso):
         self.layers = _plan_normalized_layer(parameters) if bias_free else plan_of(parameters, "torso.fc", "relu")
         stored = "torso.background" in parameters.places
         self.background = parameters.get_weight("torso.background") if stored else np.zeros(planar, F32)
+        self.background = _pad_maps(self.background, self.paddings[0])
         self.patches = allocate_aligned((PATCH_BLOCK_FLOATS,), F32)
         self.kept: tuple[Array, Array, list[ConvolutionStage]] | None = (
             None  # images, their channels' means, and the layers
@@ -114,32 +139,37 @@ class CompiledConvolutions(CompiledTorso):
             return np.concatenate(
                 [self.forward(obs[i : i + IMAGES_PER_PASS]) for i in range(0, len(obs), IMAGES_PER_PASS)]
             )
-        library, pixels = self.library, self.to_planar(obs)
+        library, pixels = self.library, _pad_maps(self.to_planar(obs), self.paddings[0])
         n = len(pixels)
         changed, mean = np.empty((n, *pixels.shape[2:]), np.uint8), np.zeros(pixels.shape[:2], F32)
         reference = pixels[0].astype(F32) if self.follows_first else self.background
         library.compare_pixels(pixels, reference, changed, mean if self.centre else None)
-        if self.follows_first:
-            changed[0] = 1
         stages: list[ConvolutionStage] = []
         for i, (channels, side, stride) in enumerate(self.convolutions):
+            if self.follows_first:
+                changed[0] = 1
             size = n, (changed.shape[1] - side) // stride + 1, (changed.shape[2] - side) // stride + 1
             active, rows = np.empty(size, np.uint8), np.empty(size, np.int32)
             windows = np.empty((rows.size + n, 3), np.int32)
             count = int(library.select_windows(changed, side, stride, active, rows, windows))
             if self.follows_first:
                 np.copyto(rows, rows[0].copy(), where=active == 0)
-            weights, *biases = map(self.parameters.get_weight, self.names[i])
+            layer = self.each[i]
+            weights, *biases = map(self.parameters.get_weight, layer.parameters)
             bias = next(iter(biases), None)
             weights = (weights.transpose(0, 2, 3, 1) if i else self._apply_scale(weights)).reshape(channels, -1)
-            stage = ConvolutionStage(side, rows, windows[:count], weights, np.empty((count, channels), F32))
-            stages.append(stage)
+            outputs = np.empty((count, channels), F32)
+            sums = np.empty_like(outputs) if keep and layer.activation in NEEDING_SUMS else outputs
+            padding = self.paddings[i + 1]
+            stages.append(ConvolutionStage(side, _pad_maps(rows, padding), windows[:count], weights, sums, outputs))
             for part, patches in self._gather_patches(pixels, mean, stages, count):
-                library.product(patches, weights.T, bias, False, stage.outputs[part])
-            library.activate(ACTIVATIONS["relu"], stage.outputs)
-            changed = active
+                library.product(patches, weights.T, bias, False, sums[part])
+            library.activate(ACTIVATIONS[layer.activation], layer.factor, sums, outputs)
+            if padding:
+                outputs[0] = 0
+            changed = _pad_maps(active, padding)
         maps = np.empty((n, channels, rows[0].size), F32)
-        library.gather_maps(stage.outputs, rows.reshape(n, -1), maps)
+        library.gather_maps(outputs, rows.reshape(n, -1), maps)
         if keep:
             self.kept = pixels, mean, stages
         return maps.reshape(n, -1)
@@ -172,9 +202,12 @@ class CompiledConvolutions(CompiledTorso):
         by_maps = by_features.reshape(learned, grad.shape[1], -1)
         library.scatter_maps(grad, last.rows[:learned].reshape(learned, -1), by_maps)
         for i, stage in reversed(list(enumerate(stages))):
-            dw, *of_biases = map(self.parameters.get_gradient, self.names[i])
+            layer = self.each[i]
+            dw, *of_biases = map(self.parameters.get_gradient, layer.parameters)
             db = next(iter(of_biases), None)
-            library.relu_backward(stage.outputs, grad, db)
+            if self.paddings[i + 1]:
+                grad[0] = 0
+            library.activate_backward(ACTIVATIONS[layer.activation], layer.factor, stage.sums, stage.outputs, grad, db)
             count = len(pixels) + int(np.searchsorted(stage.windows[len(pixels) :, 0], learned))
             by_weights = np.zeros_like(stage.weights)
             by_inputs = np.zeros_like(stages[i - 1].outputs) if i else grad
