@@ -83,6 +83,11 @@ KERNEL(select_windows, const uint8_t *changed OF(N, H, W); Index side, stride; u
 
 INLINE void gather_square(const uint8_t *image, const float *ground, Index width, float mean, float *restrict to,
                           const Index side) {
+    if (side == 3) { /* a vector load would wait for such short stores */
+        EACH(y, 3) EACH(x, 3)
+            to[3 * y + x] = ((float)image[y * width + x] - ground[y * width + x] - mean) * (1.f / 255);
+        return;
+    }
     uint8_t pixels[WIDEST_WINDOW * WIDEST_WINDOW]; /* side by side, so that their conversion is vectorized */
     FOR(y, side) memcpy(pixels + y * side, image + y * width, side);
     FOR(y, side) {
