@@ -24,7 +24,7 @@ from tensorboard.backend.event_processing.event_accumulator import EventAccumula
 import slipstream as ss
 from slipstream.cli.main import run as run_command
 from slipstream.nets.kernels import library
-from slipstream.nets.own import tracing
+from slipstream.nets.own import examination, tracing, unrolling
 from slipstream.watch.reader import read_metrics
 
 pytestmark = pytest.mark.trains
@@ -108,7 +108,10 @@ def test_it_trains_resumes_replays_and_is_exported(
 def test_a_recording_of_torch_replays_there_although_the_kernels_now_cover_its_network(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    examine = examination.examine_module
     with monkeypatch.context() as earlier_release:
+        earlier_release.setattr(examination, "examine_module", lambda *given: examine(*given) | {"compiled_gru": False})
+        earlier_release.setattr(unrolling, "GRUS", unrolling.LSTMS)
         earlier_release.setattr(tracing, "CELLS", {})
         first = ss.train("CartPole-v1", network=own.NormalizedGRU, run=tmp_path, **QUICK)
     assert "gru_cell" in read_parts(tmp_path)["path"]

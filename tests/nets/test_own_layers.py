@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from typing import Any
+from unittest.mock import patch
 
 import numpy as np
 import pytest
@@ -16,6 +18,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from slipstream.config.options import Net
+from slipstream.nets import compiled_lstm
 from slipstream.nets.own.compiled import TracedPolicy
 from slipstream.nets.own.construction import make_module
 from slipstream.nets.own.form import Form
@@ -148,6 +151,25 @@ def test_a_recurrent_layer_has_the_gradient_of_autograd(seed: int) -> None:
     make = [nn.GRUCell, nn.GRU, partial(nn.GRU, batch_first=True), nn.LSTMCell][seed % 4]
     after = [[], [nn.LayerNorm(size)], [nn.ELU(), nn.Linear(size, size), nn.Tanh()]][seed % 3]
     compare_with_autograd(Recurrent([nn.Linear(4, inputs), nn.Tanh()], make(inputs, size), after), VECTORS, rng)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_the_kernels_compute_a_gru_within_a_network_of_torch(seed: int) -> None:
+    rng = np.random.default_rng(seed)
+    network = Recurrent([nn.Linear(4, 9), nn.Mish()], [nn.GRUCell, nn.GRU][seed % 2](9, 20), [])
+    form = Form(**examine(network, VECTORS)["form"])
+    assert form.unrolls
+    given = [*map(torch.from_numpy, (floats(rng, 7, 5, 4), floats(rng, 5, 20), rng.random((7, 5)) < 0.3))]
+    gradients = []
+    for unrolls in (False, True):
+        policy = OwnPolicy(network, VECTORS, replace(form, unrolls=unrolls), Net(), has_kernels=True)
+        with patch.object(compiled_lstm, "learn", wraps=compiled_lstm.learn) as learn:
+            (params, value), _ = policy(*given, carry=False)
+        assert learn.called == unrolls
+        loss = params.square().sum() + value.sum()
+        gradients.append(torch.autograd.grad(loss, [*network.parameters()], retain_graph=True))
+        torch.testing.assert_close(torch.autograd.grad(loss, [*network.parameters()]), gradients[-1])
+    torch.testing.assert_close(*gradients, rtol=1e-4, atol=1e-4)
 
 
 @pytest.mark.parametrize("seed", range(9))

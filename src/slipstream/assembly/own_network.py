@@ -142,7 +142,9 @@ def get_findings(run: Run, objects: UserObjects, env: Description) -> Json:
         if task.correction:
             findings["description"] += f". {_describe_correction(task)}"
         source.findings = findings | {"key": key}
-    return source.findings | {"plan": None, "uncovered": objects.uncovered} if objects.uncovered else source.findings
+    if uncovered := objects.recorded_findings.get("uncovered"):  # the kernels may cover more than they did then
+        return source.findings | {"plan": None, "uncovered": uncovered}
+    return source.findings
 
 
 def _describe_correction(task: Task) -> str:
@@ -202,11 +204,14 @@ def build_own_module(run: Run, objects: UserObjects, env: Description) -> Policy
     from slipstream.nets.frozen import freeze_parameters
     from slipstream.nets.own.form import Form
     from slipstream.nets.own.policy import OwnPolicy
+    from slipstream.nets.own.unrolling import keep_grus_in_torch
 
     source, findings = get_source(run, objects), get_findings(run, objects, env)
     task, form = _describe_call(run, source, env), Form(**findings["form"])
     module = _make_module(run, objects, task, "actor" if "critic" in findings else "", derive_weights_seed(run))
     assign_roles(module, Roles(**findings["roles"]))
+    if objects.recorded_findings and not objects.recorded_findings.get("compiled_gru"):
+        keep_grus_in_torch(module)
     policy: Policy
     if "critic" in findings:
         policy = _add_critics(run, objects, module, task, findings)

@@ -66,8 +66,8 @@ class RecordedRun:
             env = restore_callables(self.directory, "env", place)
         program = self.objects.program and replace(self.objects.program, record=segment["parts"].get("program", {}))
         described = description.read_description(segment["parts"])
-        uncovered = segment["parts"].get("network", {}).get("uncovered", "")
-        return run, replace(self.objects, env=env, description=described, program=program, uncovered=uncovered)
+        findings = segment["parts"].get("network", {})
+        return run, replace(self.objects, env=env, description=described, program=program, recorded_findings=findings)
 
 
 def _apply_recorded_kernels(run: Run, parts: Json) -> Run:

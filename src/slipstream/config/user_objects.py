@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from slipstream.config.pinned_sources import PinnedSources
+from slipstream.config.values import Json
 
 SettingKey = tuple[str, str, str]  # the module, the class (empty for the module's own) and the name
 
@@ -90,7 +91,7 @@ class UserObjects:
         anchors: the controllers of `pool.anchors` that were given as objects, by their names there.
         program: what the program that began a stored run had set.
         bonus: the `NetworkSource` of the class, instance or function that `explore` was given.
-        uncovered: in a replay, what the kernels lacked of the user's network when torch computed the recording.
+        recorded_findings: in a replay, those about the user's network with which the segment was recorded.
     """
 
     sources: PinnedSources = field(default_factory=PinnedSources, kw_only=True, repr=False)
@@ -119,4 +120,4 @@ class UserObjects:
     anchors: dict[str, Callable[..., Any]] = field(default_factory=dict)
     program: StoredProgram | None = None
     bonus: Any = None
-    uncovered: str = ""
+    recorded_findings: Json = field(default_factory=dict)

@@ -134,7 +134,8 @@ def examine_module(make: Callable[[int], nn.Module], task: Task, name: str, libr
 
     They are its `form` with the `roles` of its buffers and those of its `parameters`; its `plan`, or what is
     `uncovered` by the kernels; a `signature` of some outputs, which changes with what it computes; a `problem` and the
-    `untrained` parameters, which rule out training; and a `description` and `warnings` for the user.
+    `untrained` parameters, which rule out training; and a `description` and `warnings` for the user. With
+    `compiled_gru` the kernels compute a GRU also within a network of torch; a replay reads that.
 
     Raises:
         ConfigError: see `settle_form`.
@@ -145,7 +146,7 @@ def examine_module(make: Callable[[int], nn.Module], task: Task, name: str, libr
     if policy.log_std is not None:
         policy.log_std.data = torch.linspace(-0.7, -0.4, len(policy.log_std))  # unlike any other parameter
     tracer, outputs = tracing.trace_module(policy)
-    findings: Json = {"plan": None, "uncovered": "", "warnings": [], "roles": asdict(roles)}
+    findings: Json = {"plan": None, "uncovered": "", "warnings": [], "roles": asdict(roles), "compiled_gru": True}
     findings["problem"] = form.doubt and f"{name} returns two outputs, and {form.doubt}:\n{write_example(module, task)}"
     findings["problem"] = findings["problem"] or find_other_initial_state(module, form)
     findings["problem"] = findings["problem"] or find_outside_weights(

@@ -19,6 +19,17 @@ from slipstream.nets import compiled_lstm
 from slipstream.nets.cores import LSTM
 from slipstream.nets.own.inputs import StateShape, count_state, list_recurrent_modules, pack_state, split_state
 
+LSTMS = nn.LSTMCell | nn.LSTM
+GRUS = nn.GRUCell | nn.GRU
+STAYS_IN_TORCH = "_slipstream_stays_in_torch"
+
+
+def keep_grus_in_torch(module: nn.Module) -> None:
+    """Keep the kernels from computing the module's GRUs, for the replay of a recording that torch computed."""
+    for cell in module.modules():
+        if isinstance(cell, GRUS):
+            vars(cell)[STAYS_IN_TORCH] = True
+
 
 class Unrolled(LSTM):
     """Any cell or recurrent layer, with the resets of `cores.LSTM`. It computes only the outputs of its last layer."""
@@ -29,7 +40,8 @@ class Unrolled(LSTM):
         nn.Module.__init__(self)
         self.cell = cell
         self.shapes = shapes
-        if in_kernels and isinstance(cell, nn.LSTMCell | nn.LSTM) and cell.bias and len([*cell.parameters()]) == 4:
+        is_plain = isinstance(cell, LSTMS | GRUS) and cell.bias and len([*cell.parameters()]) == 4
+        if in_kernels and is_plain and STAYS_IN_TORCH not in vars(cell):
             self.accelerator = compiled_lstm.run_lstm
 
     def _run(self, x: Tensor, state: Tensor) -> tuple[Tensor, Tensor]:
