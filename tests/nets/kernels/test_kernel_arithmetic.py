@@ -7,6 +7,7 @@ import pytest
 import torch
 from kernels import floats, kernels, needs_kernels
 from scipy import stats
+from torch import nn
 
 from slipstream.nets.distributions import Head
 from slipstream.nets.kernels.distributions import Distribution
@@ -92,12 +93,14 @@ def test_a_call_that_would_leave_its_arrays_is_refused(name: str, arguments: tup
         getattr(kernels(), name)(*arguments)
 
 
-@pytest.mark.parametrize(("name", "exact"), [("tanh", torch.tanh), ("silu", torch.nn.functional.silu)])
-def test_activations_are_accurate_and_keep_nan(name: str, exact: object) -> None:
+@pytest.mark.parametrize("name", [*ACTIVATIONS][1:])
+def test_activations_are_accurate_and_keep_nan(name: str) -> None:
+    with_arguments = {"gelu_by_tanh": nn.GELU("tanh"), "elu": nn.ELU(0.3), "leaky_relu": nn.LeakyReLU(0.3)}
+    exact = with_arguments.get(name) or getattr(nn.functional, name)
     sizes = np.concatenate([np.geomspace(1e-30, 1e30, 4001), np.linspace(0, 12, 20001), [np.nan]])
     x = np.concatenate([sizes, -sizes]).astype(np.float32)
     found = x.copy()
-    kernels().activate(ACTIVATIONS[name], 0.0, found, found)
+    kernels().activate(ACTIVATIONS[name], 0.3, found, found)
     np.testing.assert_allclose(
         found, exact(torch.from_numpy(x).double()), rtol=5e-7, atol=0 if name == "tanh" else 1e-6
     )

@@ -58,7 +58,7 @@ static void through_activation(Activation f, const float *sums, const float *y, 
     if (f.kind == ELU) FOR(i, n) gradient[i] *= y[i] > 0 ? 1 : y[i] + factor;
     if (f.kind == SELU) FOR(i, n) gradient[i] *= y[i] > 0 ? SELU_SCALE : y[i] + SELU_FLOOR;
     if (f.kind == LEAKY_RELU) FOR(i, n) gradient[i] *= y[i] > 0 ? 1 : factor;
-    if (f.kind == RELU6) FOR(i, n) gradient[i] = (y[i] <= 0) | (y[i] >= 6) ? 0 : gradient[i];
+    if (f.kind == RELU6) FOR(i, n) gradient[i] = ((y[i] <= 0) | (y[i] >= 6)) ? 0 : gradient[i];
     if (f.kind == SIGMOID) FOR(i, n) gradient[i] *= y[i] * (1 - y[i]);
 }
 
