@@ -66,7 +66,8 @@ class RecordedRun:
             env = restore_callables(self.directory, "env", place)
         program = self.objects.program and replace(self.objects.program, record=segment["parts"].get("program", {}))
         described = description.read_description(segment["parts"])
-        return run, replace(self.objects, env=env, description=described, program=program)
+        findings = segment["parts"].get("network", {})
+        return run, replace(self.objects, env=env, description=described, program=program, recorded_findings=findings)
 
 
 def _apply_recorded_kernels(run: Run, parts: Json) -> Run:

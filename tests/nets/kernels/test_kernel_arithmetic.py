@@ -7,6 +7,7 @@ import pytest
 import torch
 from kernels import floats, kernels, needs_kernels
 from scipy import stats
+from torch import nn
 
 from slipstream.nets.distributions import Head
 from slipstream.nets.kernels.distributions import Distribution
@@ -82,7 +83,7 @@ F = np.zeros((4, 4), np.float32)
         ("product", (F, F, None, False, np.broadcast_to(F, F.shape)), "read-only"),
         ("product", (F, F, None, False), "takes 5 arguments"),
         ("product", (None, F, None, False, F.copy()), "NoneType"),
-        ("layers_forward", (np.array([[4, 4, 1, 0, 0, 0, 0, 0]]), F, F, None, F.copy()), "requires size >= 0"),
+        ("layers_forward", (np.array([[4, 4, 1, *[0] * 9]]), F, F, None, F.copy()), "requires size >= 0"),
         ("gather_maps", (F, np.full((1, 1), 4, np.int32), F[:1, :, None].copy()), "requires rows_fit"),
         ("evaluate", (np.array([4]), F, None, F[:, :1] + 4, *F[:2].copy(), np.tile(F, 2)), "requires action"),
     ],
@@ -92,12 +93,14 @@ def test_a_call_that_would_leave_its_arrays_is_refused(name: str, arguments: tup
         getattr(kernels(), name)(*arguments)
 
 
-@pytest.mark.parametrize(("name", "exact"), [("tanh", torch.tanh), ("silu", torch.nn.functional.silu)])
-def test_activations_are_accurate_and_keep_nan(name: str, exact: object) -> None:
+@pytest.mark.parametrize("name", [*ACTIVATIONS][1:])
+def test_activations_are_accurate_and_keep_nan(name: str) -> None:
+    with_arguments = {"gelu_by_tanh": nn.GELU("tanh"), "elu": nn.ELU(0.3), "leaky_relu": nn.LeakyReLU(0.3)}
+    exact = with_arguments.get(name) or getattr(nn.functional, name)
     sizes = np.concatenate([np.geomspace(1e-30, 1e30, 4001), np.linspace(0, 12, 20001), [np.nan]])
     x = np.concatenate([sizes, -sizes]).astype(np.float32)
     found = x.copy()
-    kernels().activate(ACTIVATIONS[name], found)
+    kernels().activate(ACTIVATIONS[name], 0.3, found, found)
     np.testing.assert_allclose(
         found, exact(torch.from_numpy(x).double()), rtol=5e-7, atol=0 if name == "tanh" else 1e-6
     )
