@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Any
 
 from slipstream.cli.json_output import keep_apart
+from slipstream.system.frozen_imports import freeze_imports
 from slipstream.system.process_state import inherit_process_state
 
 
@@ -60,22 +61,28 @@ def main() -> None:
         stream.reconfigure(errors="replace")  # type: ignore[union-attr]  # a terminal that lacks a letter shows `?`
     launcher = None
     command = arguments[0].lower() if arguments else ""
+    shows_help = bool({"-h", "--help"} & set(arguments))
     if command in ("replay", "eval", "watch", "play", "arena", "export", "serve"):  # these use small batches
         from slipstream.config.machine import SINGLE_THREADED
 
         # Set before NumPy and torch load: spinning BLAS threads starve each other on a busy machine.
         os.environ.update(SINGLE_THREADED)
-    elif command in ("train", "resume") and not {"-h", "--help"} & set(arguments):
+    elif command in ("train", "resume") and not shows_help:
         from slipstream.errors import SlipstreamError
         from slipstream.processes.launcher import Launcher
         from slipstream.system.processes import CAN_FORK
 
         if CAN_FORK:
             try:
-                launcher = Launcher()  # imports torch while options are read here
+                launcher = Launcher()  # it imports the workers' code meanwhile
             except SlipstreamError as e:
                 print(f"slipstream: {e}", file=sys.stderr)
                 sys.exit(e.exit_code)
+        with freeze_imports():
+            import slipstream.cli.train
+            import slipstream.training.train  # noqa: F401
+    if not shows_help:
+        import numpy  # noqa: F401  # under the later handler, its C code would turn Ctrl-C into an ImportError
     from slipstream.cli.main import run
 
     try:

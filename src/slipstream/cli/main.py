@@ -7,12 +7,14 @@ import os
 import pkgutil
 import signal
 import sys
+from typing import TYPE_CHECKING
 
-from slipstream.cli.train import resume_command, train_command
 from slipstream.errors import ConfigError, Interrupted, SlipstreamError, limit_of, nearest
-from slipstream.processes.launcher import Launcher
 from slipstream.version import describe_version
 from slipstream.watch.wrapping import print_wrapped
+
+if TYPE_CHECKING:
+    from slipstream.processes.launcher import Launcher
 
 USAGE = """slipstream: asynchronous deep reinforcement learning
 
@@ -125,7 +127,14 @@ def _dispatch(arguments: list[str], launcher: Launcher | None) -> int:
         print(describe_version())
         return 0
     name, rest = arguments[0].lower(), arguments[1:]
+    if name == "train" and rest[-1:] in (["-h"], ["--help"]):  # no group follows, so no other word matters
+        from slipstream.cli.train_overview import format_overview
+
+        print(format_overview("slipstream train"), end="")
+        return 0
     if name in ("train", "resume"):
+        from slipstream.cli.train import resume_command, train_command
+
         return (train_command if name == "train" else resume_command)(rest, launcher)
     if name not in COMMANDS:
         close = nearest(name, [*COMMANDS, "train", "resume"])

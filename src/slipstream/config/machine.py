@@ -9,7 +9,6 @@ import platform
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from importlib import metadata
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -195,6 +194,8 @@ def describe_machine() -> dict[str, str]:
 
 @functools.cache
 def _read_versions() -> dict[str, str]:
+    from importlib import metadata  # a slow import, for which the start of the launcher would wait
+
     versions = {}
     for package in LIBRARIES:
         with suppress(metadata.PackageNotFoundError):

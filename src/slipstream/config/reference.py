@@ -74,6 +74,12 @@ def list_options(group: object, prefix: str = "") -> Iterator[Option]:
             yield Option(prefix + field.name, describe_type(hints[field.name]), value, texts.get(field.name, ""))
 
 
+def list_groups() -> list[str]:
+    """Name the groups of options. The class of `algo` depends on the run, so its field has no default of that class."""
+    fields = dataclasses.fields(Run)
+    return [*TITLES, *(each.name for each in fields if each.name == "algo" or dataclasses.is_dataclass(each.default))]
+
+
 def group_options(run: Run) -> dict[str, tuple[str, list[Option]]]:
     """Each group's title and options."""
     by_group: dict[str, tuple[str, list[Option]]] = {group: (title, []) for group, title in TITLES.items()}
@@ -81,7 +87,7 @@ def group_options(run: Run) -> dict[str, tuple[str, list[Option]]]:
     for option in list_options(run):
         group = declarations.get(option.name, Declaration()).group
         by_group[group][1].append(option)
-    for name, value in vars(run).items():
-        if dataclasses.is_dataclass(value):
-            by_group[name] = read_field_docs(Run)[name], list(list_options(value, f"{name}."))
+    for name in list_groups():
+        if name not in TITLES:
+            by_group[name] = read_field_docs(Run)[name], list(list_options(vars(run)[name], f"{name}."))
     return by_group

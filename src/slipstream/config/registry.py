@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import functools
 import importlib
-import importlib.metadata
 import importlib.util
 import os
 import re
@@ -148,8 +147,10 @@ def list_built_in_names(option: str) -> list[str]:
 @functools.cache
 def list_entry_points(option: str) -> dict[str, str]:
     """The entry points of installed packages: name -> `module`."""
+    from importlib.metadata import entry_points  # a slow import, which built-in names do not need
+
     group = f"slipstream.{KINDS[option].what}"
-    return {e.name: e.value for e in importlib.metadata.entry_points(group=group)}
+    return {e.name: e.value for e in entry_points(group=group)}
 
 
 def is_path(name: str) -> bool:

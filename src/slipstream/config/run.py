@@ -11,7 +11,6 @@ import os
 from dataclasses import dataclass, fields, replace
 from typing import Any, Literal
 
-from slipstream.config.argument_values import are_same
 from slipstream.config.contracts import Algorithm, UpdateRule
 from slipstream.config.declarations import excludes, option, requires
 from slipstream.config.exploration import OWN_BONUS, OWN_WEIGHT, WEIGHTS
@@ -674,6 +673,8 @@ class Run:
         return int(4 * (self.algo.rollout_steps + self.n_step + 8 + before))
 
     def __eq__(self, other: object) -> bool:
+        from slipstream.config.argument_values import are_same  # the help of the options needs no NumPy
+
         return isinstance(other, Run) and are_same(vars(self), vars(other))  # `==` fails on an array in `env_kwargs`
 
     def with_learners(self, cores: int) -> Run:

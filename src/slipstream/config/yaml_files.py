@@ -6,6 +6,8 @@ What Slipstream writes or ships means the same in YAML 1.1, so it takes PyYAML's
 
 from __future__ import annotations
 
+import copy
+import functools
 import re
 from pathlib import Path
 from typing import Any
@@ -54,10 +56,16 @@ def read_yaml(path: str | Path, limit_size: bool = True) -> Json:
             f"{path}: is larger than {MAX_BYTES >> 20} MiB, the limit of a configuration file; give the environment "
             "the path of its data instead"
         )
-    values = parse_yaml(lift_yaml(decode_text(data, path)), path, option="")
+    values = copy.deepcopy(_parse_file(data, str(path)))
     if not isinstance(values, dict):
         raise ConfigError(f"{path}: holds no options")
     return values
+
+
+@functools.lru_cache(1)
+def _parse_file(data: bytes, path: str) -> object:
+    """The end of a run reads its configuration several times, and the parser is slow."""
+    return parse_yaml(lift_yaml(decode_text(data, path)), path, option="")
 
 
 def parse_yaml(text: str, where: str | Path, option: str = "env_kwargs") -> Any:

@@ -101,22 +101,25 @@ class EpisodeLoop:
 
     def choose(self) -> Array:
         """Ask the player for the raw actions of all rows."""
-        return self.player.choose(self.obs, self.mask, np.repeat(self.begun & self._is_wanted, self.env.agents))
+        return self.player.choose(self.obs, self.mask, (self.begun & self._is_wanted).repeat(self.env.agents))
 
     def advance(self, action: Array) -> list[PlayedEpisode]:
         """Make one step, and return the episodes that it has ended."""
         sign = 1 - 2 * self.env.player if self._is_game else 1
         step = self.env.step(action)
-        self.begun[:] = True
-        ended = self._close_failed_episodes(step.failures)
+        self.begun.fill(True)
+        ended = self._close_failed_episodes(step.failures) if step.failures or self._raised else []
         if isinstance(self.env, Agents):
             self.lengths = self.env.ages.max(1)
+        elif step.uneventful and not self._is_game:  # every row is valid
+            self.totals += step.reward
+            self.lengths += 1
         else:
             self.totals += sign * step.reward * step.valid
             self.lengths += step.valid
         for observer in self.observers:
             observer.see_step(self, action, step)
-        if not step.uneventful or (self.lengths >= self.limits).any():
+        if not step.uneventful or np.count_nonzero(self.lengths >= self.limits):
             ended += self._close_ended_episodes(step)
             for row in np.flatnonzero(step.starts).tolist():
                 self.player.reset(row)
@@ -128,8 +131,9 @@ class EpisodeLoop:
 
     def _show_state(self) -> None:
         by_copy = self.obs.reshape(self.env.copies, -1)
+        begun = self.begun.tolist()
         for copy, episode in self.open.items():
-            if self.begun[copy]:
+            if begun[copy]:
                 episode.checksum = crc32(by_copy[copy].tobytes(), episode.checksum)
                 if episode.start is None:
                     episode.start = episode.checksum

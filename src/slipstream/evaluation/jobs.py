@@ -64,7 +64,7 @@ def run_jobs(
             for index, job in by_index.items():
                 pool.start(index, _write_items, job, room, index, patience)
             while running and not should_stop():
-                time.sleep(POLL_SECONDS)
+                pool.wait(POLL_SECONDS)
                 ended = pool.poll_ended()
                 for index in [job_end.index for job_end in ended if job_end.is_displaced]:
                     pool.start(index, _write_items, by_index[index], room, index, patience)
@@ -91,7 +91,7 @@ def run_jobs(
             (room / STOP_FILE).touch()
             deadline = time.monotonic() + CLOSING_SECONDS
             while (running := running - len(pool.poll_ended())) and time.monotonic() < deadline:
-                time.sleep(POLL_SECONDS)
+                pool.wait(POLL_SECONDS)
             pool.close(keep=True)
 
 

@@ -341,16 +341,22 @@ def examine(
 
     use_heartbeat_file(file.parent / "workers")
     seed_worker(run, objects, derive_seeds(run, Role.EVALUATION, 3))
+    run, facts, is_cheap = _examine_one_copy(run, objects, algorithm, write_facts)
+    if is_cheap and same_steps.may_compare(run, objects, facts):
+        write_facts(facts, samples=same_steps.play_samples(run, objects, facts, rival))
+
+
+def _examine_one_copy(
+    run: Run, objects: UserObjects, algorithm: str | None, keep: Callable[[Facts], None]
+) -> tuple[Run, Facts, bool]:
+    """Also tell whether further copies are cheap. Whoever still held this one would make its closing slow."""
     run, env = open_environment(run, objects)
     with closing(env):
-        examination = Examination(run, objects, env, algorithm, write_facts)
+        examination = Examination(run, objects, env, algorithm, keep)
         examination.note(examination.find_facts())
         if run.max_envs or examination.facts.takes_index or examination.facts.conflict:
             KEPT.close()  # the second copy
-        facts = examination.facts
-        is_cheap = has_cheap_copies(examination.played, facts)
-    if is_cheap and same_steps.may_compare(run, objects, facts):
-        write_facts(facts, samples=same_steps.play_samples(run, objects, facts, rival))
+        return run, examination.facts, has_cheap_copies(examination.played, examination.facts)
 
 
 def _make_pool(room: Path, run: Run, objects: UserObjects, launcher: Launcher | None) -> ProcessPool | ThreadPool:

@@ -32,6 +32,7 @@ from slipstream import plugins
 from slipstream.config.machine import PATIENT, SINGLE_THREADED, limit_to_one_thread, list_jax_defaults
 from slipstream.processes.jobs import execute_job, leave_error
 from slipstream.system import orphans, signals, standby
+from slipstream.system.frozen_imports import freeze_imports
 from slipstream.system.launcher_channel import LENGTH, frame_message, receive, send_message
 from slipstream.system.pidfd import open_pidfd
 from slipstream.system.process_state import list_interpreter_flags
@@ -132,6 +133,12 @@ class Launcher:
                 self.open.discard(m["ended"])
         return messages
 
+    def wait_for_message(self, seconds: float) -> None:
+        """Sleep until `poll_messages` has something to read, or for so long."""
+        channel = select.poll()  # `select.select` takes no large descriptors, which a program may have
+        channel.register(self.channel, select.POLLIN)
+        channel.poll(1e3 * seconds)
+
     def keep(self) -> None:
         """End its workers and keep it for the next run of this thread."""
         deadline = time.monotonic() + 5
@@ -222,36 +229,14 @@ def main() -> None:
     channel = socket.socket(fileno=fd)
 
     broken: BaseException | None = None
-    gc.disable()  # nothing of what is imported is garbage
     try:
-        import cloudpickle  # noqa: F401
-
-        import slipstream.algos.compiled.q_learning
-        import slipstream.algos.compiled.td3
-        import slipstream.algos.compiled.tqc
-        import slipstream.assembly.store_contents
-        import slipstream.learners.gradients.builder
-        import slipstream.learners.on_policy.kind
-        import slipstream.learners.replay_buffer.kind
-        import slipstream.learners.search.builder
-        import slipstream.processes.pickling
-        import slipstream.workers.entry_points
-        import slipstream.workers.learner_loop
-        import slipstream.workers.worker  # noqa: F401
-        from slipstream.errors import ConfigError
-        from slipstream.nets.kernels import library
-
-        plugins.load_module("preloaded_jobs")  # they must start quickly
-        with suppress(ConfigError):  # each job meets it again
-            library.find()
-        if stays:  # one import serves all later commands
-            import_torch()
+        with freeze_imports():
+            import_worker_code()
+            if stays:  # one import serves all later commands
+                import_torch()
     except (ImportError, OSError, MemoryError) as e:  # no memory, no more files: each job gets that as its answer
         broken = e
-    gc.enable()
     served: list[int] = []
-    gc.collect()
-    gc.freeze()  # keep the shared pages shared
     if stays and broken is None:
         channel, command = standby.serve(channel, parent, stays[0], float(stays[1]))
         signals.leave_signals_to_parent(*signals.STOP)
@@ -263,6 +248,36 @@ def main() -> None:
     send_message(channel, {"ready": os.getpid(), **state})
     _serve(channel, broken, served)
     os._exit(0)  # at once, and its workers with it
+
+
+def import_worker_code() -> None:
+    """Import what the usual jobs need besides torch and the user's code, as each of them would do so again."""
+    import cloudpickle  # noqa: F401
+    import numpy.ma  # noqa: F401  # `np.median` imports it
+
+    import slipstream.algos.compiled.q_learning
+    import slipstream.algos.compiled.td3
+    import slipstream.algos.compiled.tqc
+    import slipstream.assembly.store_contents
+    import slipstream.learners.gradients.builder
+    import slipstream.learners.on_policy.kind
+    import slipstream.learners.replay_buffer.kind
+    import slipstream.learners.search.builder
+    import slipstream.processes.pickling
+    import slipstream.workers.entry_points
+    import slipstream.workers.learner_loop
+    import slipstream.workers.worker  # noqa: F401
+    from slipstream.config.registry import find_algorithm
+    from slipstream.config.run import Run
+    from slipstream.errors import ConfigError
+    from slipstream.nets.kernels import library
+    from slipstream.nets.torsos.kind import list_torsos
+
+    plugins.load_module("preloaded_jobs")  # they must start quickly
+    find_algorithm(Run.algorithm)
+    list_torsos()
+    with suppress(ConfigError):  # each job meets it again
+        library.find()
 
 
 def import_torch() -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 import threading
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -77,6 +78,14 @@ class ProcessPool:
     def get_error_path(self, index: int) -> Path:
         """Return the file in which worker `index` saves its exception."""
         return self.room / f"{index}.error"
+
+    def wait(self, seconds: float) -> None:
+        """Sleep between two polls: for so long, or until the launcher reports the start or the end of a job."""
+        owner = next((launcher for _, launcher in self.jobs.values()), None)
+        if isinstance(owner, Launcher) and not owner.closed:
+            owner.wait_for_message(seconds)
+        else:
+            time.sleep(seconds)
 
     def poll_ended(self) -> list[Ended]:
         """Return the jobs that ended since the last poll."""
@@ -181,6 +190,10 @@ class ThreadPool:
     def get_error_path(self, index: int) -> Path:
         """Return the file in which worker `index` saves its exception."""
         return self.room / f"{index}.error"
+
+    def wait(self, seconds: float) -> None:
+        """Sleep between two polls."""
+        time.sleep(seconds)
 
     def poll_ended(self) -> list[Ended]:
         """Return the jobs that ended since the last poll."""

@@ -26,7 +26,7 @@ def wait_for(pool: ProcessPool | ThreadPool, seconds: float, asked: Callable[[],
     """Wait for job 0 of a pool, which makes the environment, `seconds` after each heartbeat; raises as `prepare`."""
     begun, shown = None, len(read_job_output(pool, 0))
     while not (ended := pool.poll_ended()):
-        time.sleep(POLL_SECONDS)
+        pool.wait(POLL_SECONDS)
         if why := asked():
             raise Interrupted.by(why, " before training began")
         if (begun is None and pool.has_begun(0)) or (pool.room / BEAT).exists():

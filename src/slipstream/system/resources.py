@@ -94,8 +94,8 @@ def read_own_clock() -> float:
 
 
 def _read_queued_seconds() -> float:
-    with suppress(OSError, IndexError, ValueError):
-        return int(Path("/proc/thread-self/schedstat").read_bytes().split()[1]) / 1e9
+    with suppress(OSError, IndexError, ValueError), open("/proc/thread-self/schedstat", "rb", buffering=0) as file:
+        return int(file.read().split()[1]) / 1e9
     return 0.0
 
 

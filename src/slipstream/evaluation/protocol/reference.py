@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import NamedTuple
 from zlib import crc32
 
@@ -118,20 +119,26 @@ class _RecordedPlayer(Player):
         self.get_corrections = player.get_corrections  # type: ignore[method-assign]
 
     def choose(self, obs: Array, mask: Array | None, acting: Array) -> Array:
-        with _spare_generators(is_first=not self.recorder.steps):
-            raw = self.player.choose(obs, mask, acting)
+        choose = partial(self.player.choose, obs, mask, acting)
+        raw = choose() if self.recorder.steps else _spare_generators(choose)
         self.has_clipped = self.player.has_clipped
         self.recorder.note_action(obs, mask, raw)
         return raw
 
 
-@contextmanager
-def _spare_generators(is_first: bool) -> Iterator[None]:
+def _spare_generators(choose: Callable[[], Array]) -> Array:
     """A controller may plan once, at its first call, with the global generators that the environment uses too."""
-    generators = GeneratorStates() if is_first else None
-    yield
-    if generators is not None:
-        generators.restore()
+    generators = GeneratorStates()
+    raw = choose()
+    generators.restore()
+    return raw
+
+
+class _BlankPlayer(Player):
+    """Stands in where a replay overwrites the actions of all rows."""
+
+    def choose(self, obs: Array, mask: Array | None, acting: Array) -> Array:
+        return np.zeros((len(obs), *self.head.action_shape), self.head.action_dtype)
 
 
 class _LastStep(Observer):
@@ -143,7 +150,7 @@ class _LastStep(Observer):
 
 def replay_in_all_copies(env: Environment, reference: Reference) -> Divergence | None:
     """Execute the reference's actions in every copy of a batch; return None if all of them repeat it."""
-    return _replay(env, reference, Player(env, np.random.default_rng(0)), env.copies, compares_player=False)
+    return _replay(env, reference, _BlankPlayer(env, np.random.default_rng(0)), env.copies, compares_player=False)
 
 
 def replay_beside_player(
@@ -170,8 +177,7 @@ def _replay(
     scale = _measure_actions(values, reference.actions) if compares_player else None
     of_player = None
     for step in range(reference.steps):
-        with _spare_generators(is_first=not step):
-            raw = loop.choose()
+        raw = loop.choose() if step else _spare_generators(loop.choose)
         recorded = reference.actions[step]
         if scale is not None and of_player is None:
             gap = np.abs(_flatten_action(values, values.get_next_action(0)) - _flatten_action(values, recorded))
@@ -181,8 +187,9 @@ def _replay(
             raw[index * env.agents : (index + 1) * env.agents] = reference.raw[step]
             values.set_next_action(index, deepcopy(recorded))
         loop.advance(raw)
-        if any(_hash_outcome(last.step, copy, env.agents) != reference.checksums[step + 1] for copy in range(copies)):
-            return Divergence(first_obs)  # later actions may be illegal
+        for copy in range(copies):
+            if _hash_outcome(last.step, copy, env.agents) != reference.checksums[step + 1]:
+                return Divergence(first_obs)  # later actions may be illegal
     return of_player
 
 
@@ -203,4 +210,7 @@ def _hash_start(loop: EpisodeLoop, copy: int) -> int:
 
 def _hash_outcome(step: Step, copy: int, agents: int) -> int:
     rows = slice(copy * agents, (copy + 1) * agents)
-    return crc32(b"".join(array[rows].tobytes() for array in (step.obs, step.reward, step.terminated, step.truncated)))
+    checksum = 0
+    for array in (step.obs, step.reward, step.terminated, step.truncated):
+        checksum = crc32(array[rows].tobytes(), checksum)
+    return checksum

@@ -12,7 +12,6 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, TypeVar
-from unittest.mock import patch
 from urllib.parse import urlsplit
 
 from slipstream.config import telemetry
@@ -117,6 +116,8 @@ def get_grant() -> Grant:
 
 def _start_driver(address: str) -> None:
     """Under `uv run`, Ray would upload the working directory with its secrets, and install packages on the nodes."""
+    from unittest.mock import patch  # it imports asyncio, which would slow the start of every run
+
     import ray
 
     job = find_ray_job()

@@ -7,10 +7,12 @@ import re
 import subprocess
 from functools import cache
 from pathlib import Path
-
-from pathspec import GitIgnoreSpec
+from typing import TYPE_CHECKING
 
 from slipstream.errors import ConfigError
+
+if TYPE_CHECKING:
+    from pathspec import GitIgnoreSpec
 
 SWITCH = "RAY_RUNTIME_ENV_IGNORE_GITIGNORE"  # Ray's own; with 1, only `.rayignore` counts
 GIT_SECONDS = 60
@@ -102,6 +104,8 @@ def _run_git(folder: Path, *arguments: str) -> str:
 
 def _read_rules(file: Path) -> tuple[GitIgnoreSpec, GitIgnoreSpec]:
     """Return the rules for files and for folders. pathspec would let `!a/` take back `b/` for the folder `a/b/`."""
+    from pathspec import GitIgnoreSpec  # only a run on a cluster needs it
+
     try:
         text = file.read_text("utf-8-sig", "surrogateescape") if file.is_file() else ""
         if "[:" in text:  # pathspec would match nothing

@@ -9,7 +9,7 @@ from pathlib import Path
 from slipstream.assembly.features import list_features
 from slipstream.assembly.network_source import NetworkSource
 from slipstream.assembly.run_parts import RunParts
-from slipstream.config.machine import measure_free_memory
+from slipstream.config.machine import describe_machine, measure_free_memory
 from slipstream.config.run import Run, UserObjects
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
@@ -18,6 +18,7 @@ from slipstream.processes.process_pool import ProcessPool, ThreadPool
 from slipstream.processes.waiting import wait_for
 from slipstream.store import checkpoint
 from slipstream.system.files import remove_file
+from slipstream.version import describe_version
 from slipstream.workers.entry_points import describe
 
 PreparingJob = Callable[[Run, UserObjects, Path], None]
@@ -43,6 +44,8 @@ def prepare(
 
     def execute(job: PreparingJob, place: Path) -> None:
         pool.start(0, job, run, objects, place)
+        describe_machine()  # both are cached for the recording, and need no time while the job runs
+        describe_version()
         wait_for(pool, run.limits.hang_seconds, asked)
 
     check_memory(run)
