@@ -74,3 +74,12 @@ def test_the_configuration_of_a_stored_run_may_be_larger(tmp_path: Path) -> None
 def test_within_the_limits_values_come_back(value: Any) -> None:
     twice = [[value]] * 2  # written as an anchor and an alias
     assert parse_yaml(yaml.safe_dump(twice), "text") == twice
+
+
+def test_a_file_that_is_read_again_has_its_present_values_and_no_readers_changes(tmp_path: Path) -> None:
+    file = tmp_path / "options.yaml"
+    file.write_text("net: {hidden: [1]}")
+    read_yaml(file)["net"]["hidden"].append(2)
+    assert read_yaml(file) == {"net": {"hidden": [1]}}
+    file.write_text("net: {hidden: [3]}")
+    assert read_yaml(file) == {"net": {"hidden": [3]}}

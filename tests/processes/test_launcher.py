@@ -14,6 +14,7 @@ from harness import until
 
 import slipstream as ss
 from slipstream.processes.launcher import Launcher, acquire, forget
+from slipstream.processes.process_pool import Ended, ProcessPool
 
 
 @pytest.mark.slow
@@ -88,3 +89,24 @@ def test_the_next_run_has_the_launcher_of_the_last(tmp_path: Path, monkeypatch: 
     assert pids(1) == first
     monkeypatch.chdir(tmp_path)
     assert pids(2) != first
+
+
+def end_after(file: Path) -> None:
+    until(file.exists, 60)
+
+
+def test_a_pool_wakes_when_its_job_ends_and_sleeps_until_then(tmp_path: Path) -> None:
+    pool = ProcessPool(tmp_path, None)
+    if pool.solo:
+        pytest.skip("only a launcher sends messages")
+    try:
+        pool.start(0, end_after, tmp_path / "end")
+        until(lambda: not pool.poll_ended() and pool.has_begun(0), 60)
+        begun = time.monotonic()
+        pool.wait(0.05)
+        assert time.monotonic() - begun >= 0.04
+        (tmp_path / "end").touch()
+        pool.wait(24 * 3600)  # a mere sleep would exceed the limit of a test
+        assert pool.poll_ended() == [Ended(0, 0)]
+    finally:
+        pool.close(keep=True)
