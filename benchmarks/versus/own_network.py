@@ -71,23 +71,22 @@ class Convolutions(nn.Module):
 
     out_features = 5184
 
-    def __init__(self, shape: tuple[int, ...], activation: Any = F.relu) -> None:
+    def __init__(self, shape: tuple[int, ...]) -> None:
         super().__init__()
-        self.activation = activation
         self.conv1 = nn.Conv2d(shape[0], 32, 8, 4)
         self.conv2 = nn.Conv2d(32, 64, 4, 2)
 
     def forward(self, x: Tensor) -> Tensor:
         """Return the flattened feature maps."""
-        return self.activation(self.conv2(self.activation(self.conv1(x.float() / 255)))).flatten(1)
+        return F.relu(self.conv2(F.relu(self.conv1(x.float() / 255)))).flatten(1)
 
 
 class ActorCritic(nn.Module):
     """The network of a typical A3C script."""
 
-    def __init__(self, shape: tuple[int, ...], n_actions: int, activation: Any = F.relu) -> None:
+    def __init__(self, shape: tuple[int, ...], n_actions: int) -> None:
         super().__init__()
-        self.body = Convolutions(shape, activation)
+        self.body = Convolutions(shape)
         self.lstm = nn.LSTMCell(5184, 256)
         self.actor = nn.Linear(256, n_actions)
         self.critic = nn.Linear(256, 1)
@@ -98,11 +97,6 @@ class ActorCritic(nn.Module):
         return self.actor(hx), self.critic(hx), hx, cx
 
 
-def make_uncovered(shape: tuple[int, ...], n_actions: int) -> ActorCritic:
-    """The kernels have no ELU."""
-    return ActorCritic(shape, n_actions, F.elu)
-
-
 NEVER_SOLVED = {"target_return": None}
 NORMALIZED = {"normalize_observations": True}  # as the preset has it for the built-in network
 SIDES: dict[str, tuple[str, dict[str, Any]]] = {
@@ -111,7 +105,6 @@ SIDES: dict[str, tuple[str, dict[str, Any]]] = {
     "HalfCheetah, own": ("HalfCheetah-v5", {"network": ForHalfCheetah, **NORMALIZED}),
     "HalfCheetah, built in": ("HalfCheetah-v5", {}),
     "Pong, own": (PONG, {"network": ActorCritic, **A3C}),
-    "Pong, own, not covered": (PONG, {"network": make_uncovered, **A3C}),
     "Pong, torso in the other checkout": (
         PONG,
         {"torso": Convolutions, "net": {"core": "lstm", "core_size": 256}, **A3C},
@@ -123,7 +116,6 @@ RATIOS = {
     "pong": [
         ("Pong, own", "Pong, torso in the other checkout"),
         ("Pong, own", TEXTBOOK),
-        ("Pong, own, not covered", "Pong, torso in the other checkout"),
     ],
 }
 

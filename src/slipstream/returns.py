@@ -113,7 +113,7 @@ def normalized(advantage: Any, valid: Any, columns: Sequence[Any], deviation: Ca
     Arrays or tensors, for which `deviation` is the standard deviation.
     """
     is_one_network = isinstance(columns[0], slice) and columns[0] == slice(None)
-    if is_one_network and len(seen := advantage[valid]) > 1:
+    if is_one_network and (seen := advantage[valid]).shape[0] > 1:
         return (advantage - seen.mean()) / (deviation(seen) + 1e-8)
     out = advantage * 1  # a copy
     for mine in columns:

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Literal
 
 from slipstream.twins import compiled_twin
+from slipstream.varying import Varying
 
 Shape = tuple[float, ...] | Literal["constant", "linear", "cosine"]
 """A tuple holds factors at evenly spaced steps from 0 to the horizon, between which the value is interpolated."""
@@ -29,6 +30,8 @@ def scheduled(initial: float, shape: Shape, steps: int, horizon: int) -> float:
     """
     if shape == "constant":
         return initial
+    if isinstance(steps, Varying):  # in a loss that is being recorded
+        return steps.apply(lambda now: scheduled(initial, shape, now, horizon))
     left = max(0.0, 1.0 - steps / max(1, horizon))
     if isinstance(shape, tuple):
         at = (1.0 - left) * (len(shape) - 1)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from typing import Any
 
 import numpy as np
@@ -187,7 +186,7 @@ def test_bfloat16_learns_nearly_the_same(torso: str, core: str) -> None:
     policy = network(torso, core=core, core_size=32)
     obs, starts = images(policy.shape, torch.uint8, 6, 4), torch.rand(6, 4) < 0.2
     full = learn(policy, obs, starts)
-    assert precision.configure(policy, "bfloat16", compile=False) == [] or not detect_native_bfloat16()
+    assert precision.set_precision(policy, "bfloat16") == "" or not detect_native_bfloat16()
     half = learn(policy, obs, starts)
     for a, b in zip(half, full, strict=True):
         assert a.dtype == torch.float32
@@ -204,7 +203,7 @@ def test_acting_stays_float32(core: str) -> None:
     state = np.zeros((rows, policy.state_size), np.float32)
     act, _ = choose_forward(policy)
     before = act(obs, state, starts)
-    precision.configure(policy, "bfloat16", compile=False)
+    precision.set_precision(policy, "bfloat16")
     after = act(obs, state, starts)
     for a, b in zip(before, after, strict=True):
         assert a.dtype == b.dtype == np.float32
@@ -216,66 +215,3 @@ def test_acting_stays_float32(core: str) -> None:
     with torch.no_grad():  # what a learner only evaluates is what it would differentiate
         (same, _), _ = policy(*given, carry=False)
     torch.testing.assert_close(same, params, rtol=0, atol=1e-6)  # bfloat16 and float32 are 1e-3 apart
-
-
-# -- compiled ------------------------------------------------------------------------------------------
-
-
-@pytest.mark.skipif(shutil.which("g++") is None and shutil.which("clang++") is None, reason="no C++ compiler")
-@pytest.mark.slow
-@pytest.mark.timeout(300)  # the import of torch's compiler alone is slow on a busy machine
-def test_compiled_learning_equals_plain(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Outputs and gradients; for any number of rows without compiling again; weights that change in place."""
-    import torch._dynamo.utils as dynamo
-
-    monkeypatch.setenv("TORCHINDUCTOR_CACHE_DIR", str(tmp_path))
-    torch.manual_seed(0)
-    policy, other = (network("a3c", core="lstm", core_size=16, background=True) for _ in range(2))
-    names = [name for name, _ in policy.named_parameters()]
-    weights, gradient = flatten(policy)
-    weights_of_other, _ = flatten(other)
-    ((_, said),) = precision.configure(policy, "float32", compile=True)
-    assert "was compiled in" in said
-    assert [name for name, _ in policy.named_parameters()] == names
-    assert not gradient.any()
-    graphs = dynamo.counters["stats"]["unique_graphs"]
-    for rows, shift in ((6, 0.0), (4, 0.01), (9, -0.01)):
-        for w in (weights, weights_of_other):
-            w += np.float32(shift)
-        obs, starts = images(policy.shape, torch.uint8, rows, 4), torch.rand(rows, 4) < 0.3
-        for a, b in zip(learn(policy, obs, starts), learn(other, obs, starts), strict=True):
-            torch.testing.assert_close(a, b, rtol=1e-4, atol=1e-4)
-    assert dynamo.counters["stats"]["unique_graphs"] == graphs > 0
-    ran = []
-    monkeypatch.setitem(policy.compiled, "torso", lambda x: ran.append(1) or policy.torso(x))
-    with torch.inference_mode():
-        policy(obs, torch.zeros(4, policy.state_size), starts)
-    assert not ran  # acting does not
-    learn(policy, obs, starts)
-    assert ran
-
-
-def test_what_cannot_be_compiled_runs_as_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
-    """With one sentence of why."""
-
-    def none(*_: Any, **__: Any) -> Any:
-        raise RuntimeError("No working C++ compiler\n\nand a long story")
-
-    monkeypatch.setattr(torch, "compile", lambda f: none)
-    policy, other = network(), network()
-    said = precision.configure(policy, "float32", compile=True)
-    assert said == [
-        ("warning", "compile: the learner's network is not compiled, which only costs time: No working C++ compiler")
-    ]
-    obs = images(policy.shape, torch.uint8, 2, 2)
-    for a, b in zip(learn(policy, obs), learn(other, obs), strict=True):
-        assert torch.equal(a, b)
-    assert precision.configure(other, "float32", compile=False) == []
-
-
-def test_a_parameter_without_gradient_does_not_prevent_compilation(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(torch, "compile", lambda f: f)
-    policy = network("a3c", background=True)
-    assert not policy.torso.background.requires_grad
-    ((level, _),) = precision.configure(policy, "float32", compile=True)
-    assert (level, list(policy.compiled)) == ("info", ["torso"])

@@ -6,7 +6,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import torch
 
 import slipstream as ss
 from slipstream.watch.log import Log
@@ -18,10 +17,7 @@ from slipstream.watch.warnings import Warnings
 def test_a_failed_compilation_and_an_ignored_option(
     show: str, options: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Any
 ) -> None:
-    def no_compiler(*_: Any) -> None:
-        raise RuntimeError("no compiler")
-
-    monkeypatch.setattr(torch, "compile", lambda f: no_compiler)
+    monkeypatch.setenv("CXX", "no-such-compiler")
     ss.train(
         "CartPole-v1",
         compile=True,
@@ -35,7 +31,7 @@ def test_a_failed_compilation_and_an_ignored_option(
     )
     printed = capsys.readouterr()
     text = printed.err if show == "json" else printed.out
-    assert text.count("warning: compile: the learner's network is not compiled") == 1
+    assert text.count("warning: compile: the loss runs in eager torch, as there is no C++ compiler") == 1
     assert text.count("warning: net.core_size: 7 changes nothing") == 1
 
 

@@ -129,8 +129,9 @@ def loss(
     r, T = rollout, len(rollout.action)
     (params, value), _ = policy(r.observations(), r.state, r.starts, carry=False)
     log_prob, entropy = log_prob_and_entropy(policy.head, params[:T], r.action, r.mask)
-    networks = policy.networks(r.host.obs)
-    advantage, target = r.scan(lambda values, own: advantages(hyper, r.host, values, networks, own), value, log_prob)
+    advantage, target = r.scan(
+        lambda values, own: advantages(hyper, r.host, values, policy.networks(r.host.obs), own), value, log_prob
+    )
     weight = r.valid / max(1, r.samples) * (1 if r.weight is None else r.weight)
     beta = scheduled(hyper.entropy, hyper.entropy_schedule, steps, hyper.schedule_steps or horizon)
 

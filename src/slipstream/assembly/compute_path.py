@@ -115,7 +115,7 @@ def _find_uncovered_arithmetic(run: Run) -> str:
     if run.precision == "bfloat16":
         return "precision bfloat16"
     if run.compile:
-        return "compile"
+        return "compile, which asks for torch's compiler"
     if run.split.threads > 1:
         return "several split.threads"
     return ""

@@ -51,6 +51,18 @@ class FlatNetwork:
             return choose_forward(self.network, partial(make_compiled_forward, kernels, self.weights))
         return choose_forward(self.network)
 
+    @property
+    def acts_in_one_module(self) -> bool:
+        """Whether acting is one call of a torch module, for all rows."""
+        if isinstance(self.network, TorchFree):
+            return False
+        from slipstream.nets.acting import is_plain_mlp
+        from slipstream.nets.multi_policy import MultiPolicy
+
+        if isinstance(self.network, MultiPolicy):
+            return False
+        return self.run.has_q_ensemble or not (compute_path.get_kernels(self.run) and is_plain_mlp(self.network))
+
     def list_changing_buffers(self) -> tuple[list[Piece], list[Piece]]:
         """Return the running statistics and the noise of a module of the user's."""
         if isinstance(self.network, TorchFree):

@@ -8,6 +8,7 @@ from typing import cast
 
 import numpy as np
 
+from slipstream.assembly.compilation import compile_acting
 from slipstream.assembly.environment import Described
 from slipstream.assembly.exploration import make_sampler, marks_revisits
 from slipstream.assembly.features import list_features, needs_raw_observations
@@ -162,6 +163,8 @@ def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment,
         from slipstream.nets.torch_forward import make_torch_forward
 
         act = make_torch_forward(network, whole=True)[0]
+    if policy.flat.acts_in_one_module:
+        act = compile_acting(context, policy, act, envs)
     if policy.exploration.has_loss and not isinstance(network, TorchFree):
         act = policy.exploration.adapt_acting(act, cast(Predictor, network.novelty))
     key = (context.index, context.incarnation, *((number,) if number else ()))

@@ -34,13 +34,17 @@ SINGLE_THREADED = {
 }
 
 
+def locate_cache(name: str) -> Path:
+    """Return the place of one of the user's caches, which may not exist yet."""
+    return Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")) / "slipstream" / name
+
+
 def list_jax_defaults() -> dict[str, str]:
     """Return the environment variables for a simulator in JAX: one thread, a cache, and only the memory it needs."""
-    cache = Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")) / "slipstream" / "jax"
     return {
         "XLA_FLAGS": "--xla_cpu_multi_thread_eigen=false intra_op_parallelism_threads=1",
         "XLA_PYTHON_CLIENT_PREALLOCATE": "false",
-        "JAX_COMPILATION_CACHE_DIR": str(cache),
+        "JAX_COMPILATION_CACHE_DIR": str(locate_cache("jax")),
     }
 
 

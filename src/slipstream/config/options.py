@@ -486,3 +486,8 @@ class Replay:
     save_mib: int = option(1024, NOT_NEGATIVE, fixed=False)
     """Largest replay buffer, in MiB, that every checkpoint saves. A larger one is saved when training ends or is
     interrupted, and otherwise in 2 % of the time. 0: never saved, so it starts empty after a resume."""
+
+    @property
+    def planned_updates_per_step(self) -> float:
+        """The replay ratio in updates, by whichever option gives it."""
+        return self.updates_per_step or self.samples_per_insert / self.batch

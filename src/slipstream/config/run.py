@@ -402,8 +402,9 @@ class Run:
     precision: Literal["float32", "bfloat16", "auto"] = "float32"
     """Precision of the learner's network. auto: bfloat16 if the CPU has AMX or avx512_bf16, for the torso nature on
     images with little background, and where torch computes gradients of 2,048 samples or more."""
-    compile: bool = False
-    """Compile the learner's network with torch.compile."""
+    compile: bool | None = None
+    """Compile the loss and acting with torch's compiler, on a CPU. Default: where the kernels do not cover them, and
+    the run is long enough."""
     device: str = "cpu"
     """Device for learning and the inference server: `cpu`, `cuda`, `cuda:N`, `mps`, or `auto` for a GPU that
     works, if the network is large enough to gain from it."""

@@ -327,7 +327,7 @@ class TrainOptions(TypedDict, total=False):
     check_reads: bool
     kernels: bool
     precision: Literal["float32", "bfloat16", "auto"]
-    compile: bool
+    compile: bool | None
     device: str
     net: NetOptions
     algo: AlgoOptions | Mapping[str, object] | str | ModuleType

@@ -88,9 +88,13 @@ def choose_forward(policy: Policy | MultiPolicy, of_mlp: Acting = make_torch_for
     """Choose the functions for one step's parameters and values: `of_mlp` for an unedited MLP, else torch."""
     if isinstance(policy, MultiPolicy):
         return make_team_forward(policy, of_mlp)
-    plain = all(isinstance(t, MLP) for t in (policy.torso, policy.value_torso or policy.torso))
-    plain = plain and (policy.core is None or isinstance(policy.core, LSTM))
-    return of_mlp(policy) if plain and not find_edited_file() else make_torch_forward(policy)
+    return of_mlp(policy) if is_plain_mlp(policy) else make_torch_forward(policy)
+
+
+def is_plain_mlp(policy: Policy) -> bool:
+    """Tell whether `make_compiled_forward` covers a policy."""
+    has_mlps = all(isinstance(t, MLP) for t in (policy.torso, policy.value_torso or policy.torso))
+    return has_mlps and (policy.core is None or isinstance(policy.core, LSTM)) and not find_edited_file()
 
 
 def make_device_forward(name: str, policy: Policy | MultiPolicy) -> tuple[Forward, Callable[[], None]]:

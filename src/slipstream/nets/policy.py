@@ -39,8 +39,7 @@ class Policy(nn.Module):
     `starts[t, b]` says that a new episode begins at t: the state is zeroed there, in acting and in
     learning alike. The caller keeps the state; a torso never sees it.
 
-    Learning may go by other means than acting (precision.py): without `carry`, torso and core compute in `precision`,
-    heads always in float32; with gradients, `compiled` takes the place of the torsos it names.
+    In learning, which is without `carry`, torso and core compute in `precision`, and the heads in float32.
     """
 
     ties: Tensor | None
@@ -70,7 +69,6 @@ class Policy(nn.Module):
         self.shape, self.head, self.net = shape, head, net
         self.own = own if net.critic == "central" else None
         self.precision = "float32"
-        self.compiled: dict[str, Callable[[Tensor], Tensor]] = {}
         inputs = Inputs(shape, tables=tables)
         of_actor = inputs if self.own is None else inputs.keep_first(own)
         self.torso = make_torso(of_actor.shape, net, torso, parts, of_actor.tables)
@@ -166,8 +164,7 @@ class Policy(nn.Module):
 
     def _run_torso(self, name: str, flat: Tensor) -> Tensor:
         flat = flat.clone() if self.own_torso else flat  # the user's may change it in place
-        run = self.compiled.get(name) if torch.is_grad_enabled() else None
-        torso: Callable[[Tensor], Tensor] = run or getattr(self, name)
+        torso: Callable[[Tensor], Tensor] = getattr(self, name)
         if torch.is_grad_enabled() or flat.dim() < 3 or len(flat) <= IMAGES_PER_PASS:
             return torso(flat)
         return torch.cat([torso(part) for part in torch.split(flat, IMAGES_PER_PASS)])
@@ -191,28 +188,6 @@ class Policy(nn.Module):
     def resting(self) -> tuple[tuple[int, int], ...]:
         """Spans of its weights that an update may leave as they are: see `Layout`."""
         return ()
-
-    def compile_learning(self) -> None:
-        """Learn with compiled torsos from now on; each is compiled at its first call, and sees weights change.
-
-        Not the core: its shapes follow where episodes start, so it would be compiled again at every other rollout.
-        """
-        for name in ("torso", "value_torso"):
-            module = getattr(self, name)
-            if module is not None:
-                self.compiled[name] = _compile_module(module)
-
-
-def _compile_module(module: nn.Module) -> Callable[[Tensor], Tensor]:
-    """Compile a module once, for any batch size."""
-    run = torch.compile(module.forward)
-
-    def call(x: Tensor) -> Tensor:
-        torch._dynamo.maybe_mark_dynamic(x, 0)
-        y: Tensor = run(x)
-        return y
-
-    return call
 
 
 def make_core(features: int, net: Net) -> LSTM | Attention | None:

@@ -128,7 +128,8 @@ def detach_coefficient(scalar: Tensor) -> Tensor:
 def compute_explained_variance(prediction: Tensor, target: Tensor, valid: Tensor | None = None) -> Tensor | float:
     """Compute 1 - Var(target - prediction) / Var(target) over the valid steps; NaN where the target is constant."""
     prediction = prediction.detach()
-    if prediction.is_cpu:  # NumPy takes a fifth of the time for so few numbers
+    is_recorded = type(prediction) is not Tensor
+    if prediction.is_cpu and not is_recorded:  # NumPy takes a fifth of the time for so few numbers
         return returns.explained_variance(prediction.numpy(), target.numpy(), None if valid is None else valid.numpy())
     both = torch.stack([target - prediction, target]).flatten(1)
     if valid is not None:

@@ -65,7 +65,6 @@ def check_own_network(run: Run, explicit: frozenset[str] = frozenset()) -> None:
         for name in ARCHITECTURE
     }
     conflicts |= {f"algo.{name}": bool(vars(run.algo)[name]) for name in _list_added_layers(run)}
-    conflicts["compile"] = bool(run.compile)
     for name, is_set in conflicts.items():
         if is_set:
             raise ConfigError(

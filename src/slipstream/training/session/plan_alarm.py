@@ -70,7 +70,7 @@ class PlanAlarm(Service):
         run, (version, steps) = self.context.run, self.context.store.progress()
         if not run.has_replay or run.replay.throttle:
             return
-        per_step = run.replay.updates_per_step or run.replay.samples_per_insert / run.replay.batch
+        per_step = run.replay.planned_updates_per_step
         planned, made = per_step * (steps - max(self.first_step, run.replay.start)), version - self.first_version
         if planned >= MIN_PLANNED_UPDATES and made < MIN_UPDATE_FRACTION * planned:
             self.context.warn(

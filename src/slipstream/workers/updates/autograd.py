@@ -20,12 +20,15 @@ from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.buffers import gather_roles
 from slipstream.nets.device import DeviceCopy, check_views, find_device
 from slipstream.nets.multi_policy import MultiPolicy, Network
-from slipstream.nets.precision import configure
+from slipstream.nets.precision import set_precision
 from slipstream.nets.tensors import Tensors, Terms, convert_to_tensors
 from slipstream.nets.torch_defaults import GENERATOR
 from slipstream.nets.transfers import CPU, download, read_terms
 from slipstream.rollout import Array, Batch
 from slipstream.warning import warn
+
+Shortcut = Callable[[object, int, Callable[[], dict[str, float]], tuple[int, ...]], dict[str, float] | None]
+"""A faster `compute_gradient`, which returns None for a call that it leaves to autograd."""
 
 
 def _may_learn_in_training_mode(run: Run, network: Network) -> bool:
@@ -60,13 +63,9 @@ class Backward:
         self.device = self.twins[0].device if self.twins else CPU
         self.takes_tensors, self.stays_on_device = self.algorithm.takes_tensors, run.stays_on_device
         self.target_version = target_version
-        for level, text in configure(self.networks[0], run.precision, run.compile):
-            if level == "info":
-                log(level, text)
-            else:
-                warn("speed", text, log)
-        for follower in self.networks[1:]:  # the target network, which only evaluates
-            configure(follower, run.precision, compile=False)
+        self.shortcut: Shortcut | None = None
+        for text in {set_precision(network, run.precision) for network in self.networks} - {""}:
+            warn("speed", text, log)
         # With Q-networks, each network of a multi-agent team learns from its own transitions.
         first = self.networks[0]
         self.team = first if isinstance(first, MultiPolicy) and isinstance(first.each[0], ActorCritic) else None
@@ -113,7 +112,9 @@ class Backward:
     def compute_gradient(
         self, batch: object, steps: int, auxiliary: Callable[[], dict[str, float]], key: tuple[int, ...]
     ) -> dict[str, float]:
-        """Call `differentiate` within `training_mode(*key)`."""
+        """Call `differentiate` within `training_mode(*key)`, unless the `shortcut` gives the terms."""
+        if self.shortcut and (terms := self.shortcut(batch, steps, auxiliary, key)) is not None:
+            return terms
         with self.training_mode(*key):
             return self.differentiate(batch, steps, auxiliary)
 
@@ -147,23 +148,29 @@ class Backward:
             return self._learn(0, batch, steps)
         return self._learn_each(self.team, cast(Batch, batch.host if isinstance(batch, Tensors) else batch), steps)
 
-    def _learn(self, g: int, batch: object, steps: int) -> Terms:
-        """Accumulate the gradient of one of the networks that learn by themselves."""
-        run, algorithm = self.run, self.algorithm
+    def compute_loss(self, g: int, experience: object, steps: int) -> tuple[torch.Tensor, Terms]:
+        """Compute the loss of one of the networks that learn by themselves, from experience in the form it takes."""
+        run = self.run
         net, *target = self.each[g]
-        compute_loss, experience = algorithm.loss, batch
-        if isinstance(compute_loss, TensorLoss):
-            compute_loss, experience = compute_loss.function, convert_to_tensors(batch, self.device)
+        loss_function = self.algorithm.loss
+        if isinstance(loss_function, TensorLoss):
+            loss_function = loss_function.function
         collecting: AbstractContextManager[list[torch.Tensor]] = nullcontext([])
         if run.network:
             collecting = self.own_torsos[0].collect_auxiliary_losses()
         with torch.enable_grad(), collecting as added:  # a simulator in torch may have turned gradients off
-            loss, terms = compute_loss(run.algo, net, experience, steps, run.total_steps, *target)
+            loss, terms = loss_function(run.algo, net, experience, steps, run.total_steps, *target)
             if added:
                 auxiliary = torch.stack(added).mean()
                 terms = {**terms, "auxiliary_loss": auxiliary.detach()}
                 loss = loss + auxiliary
-        loss.backward()
+        return loss, terms
+
+    def _learn(self, g: int, batch: object, steps: int) -> Terms:
+        """Accumulate the gradient of that loss."""
+        experience = convert_to_tensors(batch, self.device) if isinstance(self.algorithm.loss, TensorLoss) else batch
+        loss, terms = self.compute_loss(g, experience, steps)
+        loss.backward()  # type: ignore[no-untyped-call]
         if self.own_torsos:
             for network in self.networks:
                 check_views(network)

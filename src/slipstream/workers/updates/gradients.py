@@ -55,10 +55,12 @@ def make_backward(context: WorkerContext, policy: PolicyCopy) -> Differentiator:
         return CompiledBackward(run, policy.network, policy.target)
     from slipstream.nets.device import seed_device  # imports torch
     from slipstream.workers.updates.autograd import Backward
+    from slipstream.workers.updates.compilation import make_shortcut
 
     assert not isinstance(policy.network, TorchFree)
     assert not isinstance(policy.target, TorchFree)
     backward = Backward(run, policy.network, policy.target, context.log, lambda: policy.snapshot.held)
+    backward.shortcut = make_shortcut(context, policy, backward)
     seeds = derive_seeds(run, Role.DEVICE, context.index, context.incarnation)
     seed_device(run.device, int(seeds.generate_state(1)[0]))
     if run.stays_on_device and policy.magnets:

@@ -10,6 +10,7 @@ import sys
 import tempfile
 from pathlib import Path
 
+from slipstream.config.machine import locate_cache
 from slipstream.errors import ConfigError
 from slipstream.system.desktop import get_user_id
 
@@ -52,7 +53,7 @@ def find_sumo_home() -> Path:
 
 def get_cache_directory() -> Path:
     """The directory of generated scenarios and of what is known about users' files."""
-    place = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "slipstream" / "traffic"
+    place = locate_cache("traffic")
     try:
         place.mkdir(parents=True, exist_ok=True)
     except OSError:  # no home that can be written to

@@ -1,0 +1,76 @@
+"""When torch's compiler takes over from eager torch.
+
+The choice depends on the run's options and its steps, and never on a clock or on the cache. So the same seed gives the
+same weights, and a replay needs no record of it.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING
+
+from slipstream.assembly.worker_context import WorkerContext
+from slipstream.config.run import Run
+from slipstream.envs.core.failures import HEARTBEAT
+from slipstream.rollout import Array, Forward
+
+if TYPE_CHECKING:
+    from slipstream.assembly.policy_copy import PolicyCopy
+    from slipstream.nets.graphs.function import Compilation
+
+COMPILE_SECONDS = 15.0  # for which the workers wait for one graph
+SAVED_PER_GRADIENT = 7e-4  # seconds, with the smallest networks
+SAVED_PER_ACTION = 5e-5
+MIN_RETURN = 2  # times the cost
+MAX_LOSS = 0.05  # of the time of a run that ends before the cost is repaid
+MIN_SECONDS_OF_CHEAP_STEPS = 90.0
+
+
+def find_start_of_compiled_loss(run: Run) -> float:
+    """Return the step from which the loss is compiled; infinity for none."""
+    if run.has_replay:
+        return _find_start(run, SAVED_PER_GRADIENT * run.replay.planned_updates_per_step)
+    gradients = run.updates_per_batch * (1 + vars(run.algo).get("replays", 0))
+    return _find_start(run, SAVED_PER_GRADIENT * gradients / (run.algo.rollout_steps * run.copies * run.worker_count))
+
+
+def find_start_of_compiled_acting(run: Run) -> float:
+    """Return the step from which acting is compiled; infinity for none."""
+    return _find_start(run, SAVED_PER_ACTION / (run.copies * run.worker_count))
+
+
+def _find_start(run: Run, saved: float) -> float:
+    """`saved` are the seconds that a graph saves for each step of the run, if every process has a core."""
+    if run.compile is not None:
+        return 0 if run.compile else math.inf
+    least_seconds = COMPILE_SECONDS / MAX_LOSS if run.waits_or_is_expensive else MIN_SECONDS_OF_CHEAP_STEPS
+    if not saved or 0 < run.limits.max_seconds < least_seconds:
+        return math.inf
+    first = 0.0 if run.target_return is None else COMPILE_SECONDS / MAX_LOSS / saved
+    return first if saved * (run.total_steps - first) >= MIN_RETURN * COMPILE_SECONDS else math.inf
+
+
+def describe_compilation(context: WorkerContext, precision: str) -> Compilation:
+    """Describe a worker to `nets/graphs`, whose import takes a second."""
+    from slipstream.nets.graphs.function import Compilation
+
+    return Compilation(bool(context.run.compile), precision, context.log, lambda: HEARTBEAT.get()())
+
+
+def compile_acting(context: WorkerContext, policy: PolicyCopy, eager: Forward, rows: int) -> Forward:
+    """Make a torch network's step of all `rows` environments a compiled graph, once its time has come."""
+    first = find_start_of_compiled_acting(context.run)
+    compiled: Forward | None = None
+
+    def act(obs: Array, state: Array, starts: Array) -> tuple[Array, Array]:
+        nonlocal compiled
+        if policy.snapshot.steps < first or len(obs) != rows:
+            return eager(obs, state, starts)
+        if compiled is None:
+            from slipstream.nets.graphs.acting import GraphActing
+
+            compilation = describe_compilation(context, "float32")
+            compiled = GraphActing(policy.network, eager, context.run.has_q_ensemble, compilation)  # type: ignore[arg-type]
+        return compiled(obs, state, starts)
+
+    return eager if first == math.inf else act

@@ -1,0 +1,1 @@
+"""Functions in torch, recorded as graphs and compiled by Inductor."""

@@ -1,0 +1,158 @@
+"""A function that runs as a compiled graph wherever that has been shown to compute what eager torch does."""
+
+from __future__ import annotations
+
+import threading
+import time
+import traceback
+import warnings
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+import numpy as np
+import torch
+from torch import Tensor
+from torch.utils.flop_counter import FlopCounterMode
+
+from slipstream.errors import format_one_line
+from slipstream.nets.graphs.cache import obtain_library, require_compiler
+from slipstream.nets.graphs.host_calls import HOST_CALLS
+from slipstream.nets.graphs.recording import Recording, read_tensor
+from slipstream.nets.graphs.source import Source
+from slipstream.nets.own.sampling import watch_distributions
+from slipstream.rollout import Array
+from slipstream.varying import Untraceable
+from slipstream.warning import Recipient, warn
+
+MAX_VARIANTS = 4
+MAX_FLOP_PER_OPERATION = 1e6  # above it, arithmetic takes five times as long as the calls that compiling saves
+TOLERANCES = {"float32": 1e-3, "bfloat16": 0.1}  # of the difference from eager torch, relative to each result's norm
+RECORDING = threading.Lock()  # torch's tracer has global state
+Results = Mapping[str, Array]
+
+
+@dataclass(frozen=True)
+class Compilation:
+    """What a worker says about compiling.
+
+    Attributes:
+        is_forced: the user has asked for it, whether or not it gains.
+        precision: of the arithmetic.
+        log: the worker's.
+        beat: the worker's heartbeat, which may raise.
+    """
+
+    is_forced: bool
+    precision: str
+    log: Recipient
+    beat: Callable[[], None]
+
+
+class Graph:
+    """A compiled graph with its inputs."""
+
+    def __init__(self, library: Path, recording: Recording) -> None:
+        self.runner = torch._C._aoti.AOTIModelContainerRunnerCpu(str(library), 1)  # type: ignore[call-arg]
+        self.recording = recording
+
+    def run(self) -> list[Tensor]:
+        """Compute the outputs for the present call."""
+        recording = self.recording
+        HOST_CALLS.set(recording.host_calls)
+        return self.runner.run([read_tensor(read) for read, _ in recording.feeds] + recording.constants)
+
+
+class NoGain(Untraceable):
+    """The graph could be compiled, but would be no faster."""
+
+
+class GraphFunction(ABC):
+    """Keeps one graph for each set of assumptions that calls have met."""
+
+    title: str
+
+    def __init__(self, compilation: Compilation) -> None:
+        self.compilation = compilation
+        self.variants: list[tuple[Recording, Graph | None]] = []
+        self.made_at = time.time()
+
+    @abstractmethod
+    def record(self, recording: Recording) -> Source:
+        """Record the present call, and leave no trace of that."""
+
+    @abstractmethod
+    def rehearse(self, graph: Graph | None) -> Results:
+        """Compute the present call by a graph, or else by eager torch, and leave no trace of that."""
+
+    def find_graph(self) -> Graph | None:
+        """Return the graph for the present call, which is made at the first such call; None: torch is eager."""
+        for recording, graph in self.variants:
+            if recording.holds():
+                return graph
+        return self.add_variant() if len(self.variants) < MAX_VARIANTS else None
+
+    def add_variant(self) -> Graph | None:
+        """Record, compile and verify the present call, and log the outcome."""
+        log, begun = self.compilation.log, time.perf_counter()
+        recording = Recording()
+        graph = None
+        with torch.random.fork_rng(devices=[]):
+            expected = self.rehearse(None)  # its errors are the user's
+            if any(each.ndim and np.isnan(each).any() for each in expected.values()):
+                return None  # nothing could be verified
+            try:
+                graph = self._make_graph(recording, expected)
+                log("info", f"{self.title} is compiled, which took {time.perf_counter() - begun:.1f} s")
+            except NoGain as reason:
+                log("info", f"{self.title} is not compiled, as {reason}")
+            except Exception as error:  # whatever torch cannot trace, it still computes eagerly
+                warn("speed", f"compile: {self.title} runs in eager torch, as {_explain(error)}", log)
+        self.variants.append((recording, graph))
+        return graph
+
+    def _make_graph(self, recording: Recording, expected: Results) -> Graph:
+        require_compiler()
+        with FlopCounterMode(display=False) as arithmetic:
+            self.rehearse(None)
+        if _find_difference(self.rehearse(None), expected, tolerance=0):
+            raise Untraceable("two calls give different results: it draws random numbers, or keeps a state")
+        with RECORDING, watch_distributions(), warnings.catch_warnings(action="ignore"):
+            source = self.record(recording)
+        if arithmetic.get_total_flops() > MAX_FLOP_PER_OPERATION * source.operations and not self.compilation.is_forced:
+            raise NoGain("its time goes into products and convolutions, which compiling does not speed up")
+        graph = Graph(obtain_library(source, self.compilation.beat, self.made_at), recording)
+        if name := _find_difference(self.rehearse(graph), expected, TOLERANCES[self.compilation.precision]):
+            raise Untraceable(f"the compiled graph differs from it in {name}")
+        return graph
+
+
+def _find_difference(found: Results, expected: Results, tolerance: float) -> str:
+    """Name the first result that differs. One that is a difference of larger numbers gets some of their tolerance."""
+    if found.keys() != expected.keys():
+        return "the names of its results"
+    sizes = {name: _measure_finite(values) for name, values in expected.items()}
+    least_size = 0.01 + 0.001 * max(sizes.values())
+    for name, values in expected.items():
+        is_finite = np.isfinite(values)
+        if found[name].shape != values.shape or (np.isfinite(found[name]) != is_finite).any():
+            return name
+        if _measure_finite(found[name][is_finite] - values[is_finite]) > tolerance * (sizes[name] + least_size):
+            return name
+    return ""
+
+
+def _measure_finite(values: Array) -> float:
+    return float(np.linalg.norm(values[np.isfinite(values)].astype(float)))
+
+
+def _explain(error: Exception) -> str:
+    """Give the reason, and the last line of the user's code that has led to it."""
+    reason = str(error)
+    if not isinstance(error, Untraceable):
+        reason = f"it cannot be recorded ({type(error).__name__}: {format_one_line(reason)[:200]})"
+    libraries = tuple(str(Path(file).parents[up]) for file, up in ((torch.__file__, 0), (__file__, 2)))
+    frames = [frame for frame in traceback.extract_tb(error.__traceback__) if not frame.filename.startswith(libraries)]
+    own = [frame for frame in frames if frame.line and "contextlib" not in frame.filename]
+    return f"{reason}, in {Path(own[-1].filename).name}, line {own[-1].lineno}" if own else reason
