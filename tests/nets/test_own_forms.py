@@ -68,6 +68,12 @@ class WithStd(own.Separate):
         return td.Normal(self.actor(x), self.std), self.critic(x)
 
 
+class WithSharedStd(WithStd):
+    def __init__(self, obs_dim: int, n_actions: int) -> None:
+        super().__init__(obs_dim, n_actions)
+        self.std = nn.Parameter(torch.ones(1))
+
+
 class Nameless(nn.Module):
     def __init__(self, obs_dim: int) -> None:
         super().__init__()
@@ -139,7 +145,8 @@ IMAGES, CHANNELS_LAST = (make_task(spaces.Box(0, 255, shape, np.uint8)) for shap
         (with_forward(add_to_probabilities), DISCRETE, "returns probabilities", "add"),
         (own.RecurrentQ, BY_VALUE, "returns Q-values, its state [B, 16]", "a recurrent Q-network"),
         (CellQ, BY_VALUE, "returns Q-values, its state", "a recurrent Q-network"),
-        (WithStd, make_task(numbers=4), "returns a distribution", "not the exponential of one parameter"),
+        (WithStd, make_task(numbers=4), "returns a distribution", ""),
+        (WithSharedStd, make_task(numbers=4), "returns a distribution", "not one parameter for each action"),
         (WithSpread, CONTINUOUS, "means, variances, a value", "softplus"),
         (own.Clamped, DISCRETE, "returns logits", "clamp in the forward"),
         (own.Dropped, DISCRETE, "returns logits", "the layer actor.2 (Dropout)"),

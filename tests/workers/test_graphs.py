@@ -117,6 +117,7 @@ SCAN = "    weight = r.valid / max"
 EDITS = {
     "branch": (a3c, RETURN, "total = total * (2 if steps < 300 else 1 - steps / horizon)", "", ""),
     "counter": (ppo, RETURN, "CALLS.append(1); total = total * (len(CALLS) < 999)", "CALLS = []", "it changes CALLS"),
+    "halving": (a3c, RETURN, "total = total * 2 ** -(steps // 200)", "", ""),
     "item": (ppo, RETURN, "total = total / max(1.0, value_loss.item())", "", "Python reads the values of a tensor"),
     "noise": (ppo, RETURN, "total = total * np.random.rand()", "", "it draws random numbers"),
     "math": (ppo, RETURN, "total = total * math.exp(-steps / 99)", "", "a number that changes"),

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cache
+from numbers import Integral
 from typing import Any
 
 import numpy as np
@@ -85,7 +86,7 @@ class Recording(TorchFunctionMode):
 
     def feed_number(self, read: Callable[[], float]) -> Tensor:
         """See `Recorder.feed_number`."""
-        kind = np.int64 if isinstance(read(), int) else np.float32
+        kind = np.int64 if self.assume(lambda: isinstance(read(), Integral)) else np.float32  # 2 ** -0 is an int
         return self.feed(lambda: np.array(read(), kind))
 
     def call_host(self, function: HostCall, inputs: Sequence[Tensor]) -> list[Tensor]:

@@ -109,6 +109,7 @@ class TracedPolicy(CompiledPolicy):
         if plan.log_std:
             self.log_std = flat.get_weight(plan.log_std).reshape(-1)[None]
             self.by_log_std = flat.get_gradient(plan.log_std).reshape(-1)
+        self.std = self.log_std if plan.has_plain_std else None
         if task.middle.any() or (task.stretch != 1).any():
             factors = np.concatenate([1 / task.stretch, np.ones_like(task.stretch)])
             self.units = np.diag(factors), -np.concatenate([task.middle / task.stretch, np.log(task.stretch)])
@@ -132,9 +133,20 @@ class TracedPolicy(CompiledPolicy):
         self.shared = bool(plan.shared) or plan.value is None
         self.value_encoder = None if self.shared else self.encoder
 
-        self.recordable = self.encoder.recordable and self.core is None
+        self.recordable = self.encoder.recordable and self.core is None and self.std is None
         self.acts_in_kernels = self.recordable
         self.direct = self.recordable and self.torso is None
+
+    def _compute_parameters(self, x: Array, keep: bool) -> Array:
+        if self.std is not None:
+            with np.errstate(invalid="ignore", divide="ignore"):  # as in torch, the gradient is then not finite
+                self.log_std = np.log(self.std, dtype=np.float64).astype(F32)  # CPUs differ in float32
+        return super()._compute_parameters(x, keep)
+
+    def _set_gradient_of_log_std(self, grad: Array) -> None:
+        super()._set_gradient_of_log_std(grad)
+        if self.std is not None:
+            self.by_log_std /= self.std[0]
 
     def _make_layers(self, steps: list[Step]) -> Layers:
         return Layers(self.flat, [self._make_layer(step) for step in steps])

@@ -45,7 +45,7 @@ class Plan:
         shapes: of all parameters, in their order.
         scale: the factor of the observations before the first layer.
         value: None for Q-values.
-        log_std: the name of that parameter, for continuous actions.
+        log_std: the name of that parameter, for continuous actions; with `has_plain_std` it is no logarithm.
     """
 
     shapes: list[tuple[str, tuple[int, ...]]]
@@ -54,6 +54,7 @@ class Plan:
     policy: list[Step] = field(default_factory=list)
     value: list[Step] | None = None
     log_std: str = ""
+    has_plain_std: bool = False
 
     @staticmethod
     def from_dict(values: Json) -> Plan:
@@ -64,4 +65,5 @@ class Plan:
 
         shapes = [(name, tuple(shape)) for name, shape in values["shapes"]]
         value = None if values["value"] is None else read_steps("value")
-        return Plan(shapes, values["scale"], read_steps("shared"), read_steps("policy"), value, values["log_std"])
+        steps = {"shared": read_steps("shared"), "policy": read_steps("policy"), "value": value}
+        return Plan(**values | steps | {"shapes": shapes})

@@ -251,14 +251,15 @@ def make_plan(policy: OwnPolicy, tracer: Tracer, outputs: list[Any]) -> Plan:
         shared,
         of_policy,
         of_value,
-        _name_log_std(policy, outputs) if task.is_continuous else "",
+        *(_name_spread(policy, outputs) if task.is_continuous else ("", False)),
     )
 
 
-def _name_log_std(policy: OwnPolicy, outputs: list[Any]) -> str:
-    width = policy.head.outputs
-    used = policy.read_log_std(outputs)[0]
+def _name_spread(policy: OwnPolicy, outputs: list[Any]) -> tuple[str, bool]:
+    """Name the parameter of the standard deviations, and tell whether it holds them rather than their logarithms."""
+    used = policy.read_log_std(outputs)[0].detach()
     for name, parameter in policy.named_parameters():
-        if parameter.numel() == width and are_close(parameter.detach(), used.detach()):
-            return name
-    raise Uncovered("a standard deviation that is not the exponential of one parameter for each action")
+        for is_plain, values in ((False, used), (True, used.exp())):
+            if parameter.numel() == policy.head.outputs and are_close(parameter.detach(), values):
+                return name, is_plain
+    raise Uncovered("a standard deviation that is not one parameter for each action, or its exponential")
