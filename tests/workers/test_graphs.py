@@ -200,6 +200,8 @@ def test_only_a_run_that_repays_it_is_compiled() -> None:
     assert find_start_of_compiled_loss(replace(short, compile=True)) == 0
     assert find_start_of_compiled_loss(replace(long, compile=False)) == math.inf
     assert find_start_of_compiled_loss(replace(long, limits=replace(long.limits, max_seconds=30))) == math.inf
+    assert find_start_of_compiled_acting(replace(long, waits=True)) == math.inf
+    assert find_start_of_compiled_loss(replace(long, exclusive=True)) == math.inf
     assert 1_000_000 < find_start_of_compiled_loss(replace(long, target_return=475.0)) < long.total_steps
 
 

@@ -10,7 +10,7 @@ import math
 from typing import TYPE_CHECKING
 
 from slipstream.assembly.worker_context import WorkerContext
-from slipstream.config.run import Run
+from slipstream.config.run import EXTERNAL, Run
 from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.rollout import Array, Forward
 
@@ -23,13 +23,13 @@ SAVED_PER_GRADIENT = 7e-4  # seconds, with the smallest networks
 SAVED_PER_ACTION = 5e-5
 MIN_RETURN = 2  # times the cost
 MAX_LOSS = 0.05  # of the time of a run that ends before the cost is repaid
-MIN_SECONDS_OF_CHEAP_STEPS = 90.0
+MIN_SECONDS = 90.0  # of a limit of time
 
 
 def find_start_of_compiled_loss(run: Run) -> float:
     """Return the step from which the loss is compiled; infinity for none."""
-    if run.has_replay:
-        return _find_start(run, SAVED_PER_GRADIENT * run.replay.planned_updates_per_step)
+    if run.has_replay:  # without a throttle, the actors might finish while the learner waits
+        return _find_start(run, SAVED_PER_GRADIENT * run.replay.planned_updates_per_step * run.replay.throttle)
     gradients = run.updates_per_batch * (1 + vars(run.algo).get("replays", 0))
     return _find_start(run, SAVED_PER_GRADIENT * gradients / (run.algo.rollout_steps * run.copies * run.worker_count))
 
@@ -43,8 +43,10 @@ def _find_start(run: Run, saved: float) -> float:
     """`saved` are the seconds that a graph saves for each step of the run, if every process has a core."""
     if run.compile is not None:
         return 0 if run.compile else math.inf
-    least_seconds = COMPILE_SECONDS / MAX_LOSS if run.waits_or_is_expensive else MIN_SECONDS_OF_CHEAP_STEPS
-    if not saved or 0 < run.limits.max_seconds < least_seconds:
+    # Slow simulators leave nothing to gain, and one that runs in real time must not wait for a compiler.
+    if run.waits_or_is_expensive or run.exclusive or run.env == EXTERNAL:
+        return math.inf
+    if not saved or 0 < run.limits.max_seconds < MIN_SECONDS:
         return math.inf
     first = 0.0 if run.target_return is None else COMPILE_SECONDS / MAX_LOSS / saved
     return first if saved * (run.total_steps - first) >= MIN_RETURN * COMPILE_SECONDS else math.inf
