@@ -277,6 +277,22 @@ def test_an_own_low_level_goes_from_run_to_run(trained: Path, tmp_path: Path) ->
         train(run=tmp_path / "buffers", algorithm="nstep_q", network=make_values)
 
 
+def make_normalized_torso(shape: tuple[int, ...]) -> nn.Module:
+    torso: Any = nn.Sequential(nn.Linear(shape[0], 8), nn.BatchNorm1d(8), nn.ReLU())
+    torso.out_features = 8
+    return torso
+
+
+@pytest.mark.trains
+def test_a_frozen_low_level_keeps_the_statistics_of_its_torso(tmp_path: Path) -> None:
+    train = partial(ss.train, Grid, algorithm="a3c", torso=make_normalized_torso, total_steps=200, **SMALL)
+    first = train(hierarchy=LEVELS, run=tmp_path / "first")
+    second = train(hierarchy=LEVELS | {"lower": str(first.directory), "frozen": True}, seed=1, run=tmp_path / "second")
+    before, after = (ss.load(run, torso=make_normalized_torso).network.each[1].state_dict() for run in (first, second))
+    assert before["torso.1.running_mean"].any()
+    assert [name for name in before if not torch.equal(before[name], after[name])] == []
+
+
 @pytest.mark.trains
 @pytest.mark.parametrize(
     ("env", "options", "words"),

@@ -169,6 +169,16 @@ class WithStrangeActor(own.Separate):
         self.actor.insert(1, Call(lambda x: x.cumsum(1)))
 
 
+class WithLogarithm(own.Separate):
+    def forward(self, x: Tensor) -> Any:
+        return super().forward((x + 1e4).log())
+
+
+class WithRoot(own.Separate):
+    def forward(self, x: Tensor) -> Any:
+        return super().forward((x + 1e4).sqrt() / 100)
+
+
 class Branching(own.Separate):
     def forward(self, x: Tensor) -> Any:
         return super().forward(x / 2 if x.max() > 1e6 else x)
@@ -344,6 +354,17 @@ def test_a_confident_policy_whose_logits_torch_clamps_and_the_kernels_do_not(
     run = make_run(tmp_path, "CartPole-v1", network=name(OfProbabilities))
     assert np.ptp(ss.load(run).outputs(np.random.default_rng(0).normal(0, 0.1, (50, 4))), axis=1).max() > 15
     assert ss.export(run, "numpy", tolerance=1e-3).difference < 1e-3
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("network", [WithLogarithm, slow(WithRoot)])
+def test_a_header_gives_an_error_where_torch_gives_nan(network: type, tmp_path: Path) -> None:
+    run = make_run(tmp_path, "CartPole-v1", network=name(network))
+    made = ss.export(run, "c", out=tmp_path / "c" / "policy", deterministic=True)
+    act = open_export(Path(made.file), "c", ss.load(run))()
+    assert act(np.zeros(4), None) in (0, 1)
+    with pytest.raises(ValueError, match="not finite"):
+        act(np.full(4, -2e4), None)
 
 
 @pytest.mark.heavy

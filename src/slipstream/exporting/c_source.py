@@ -83,6 +83,10 @@ class CSource:
             if operation.result.size:
                 self._emit_operation(operation)
             self.places = {value: place for value, place in self.places.items() if last_uses[value] > index}
+        for value in program.outputs.values():  # NaN, as the logarithm of a negative number is, must not be acted on
+            element = self._locate(value, "i")
+            failure = "return $_fail($__NOT_FINITE, parameters, action)"
+            self.emit_loop(value.size, f"if (!$_is_finite($_clip({element}, -1.0f, 1.0f))) {failure}")
         for name, value in program.outputs.items():
             self.emit_loop(value.size, f"{targets[name]}[i] = {self._locate(value, 'i')}")
 

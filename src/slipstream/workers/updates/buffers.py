@@ -13,7 +13,7 @@ import torch
 from torch import Tensor, nn
 
 from slipstream.nets.buffer_roles import update_normalizers, watch_inputs
-from slipstream.nets.buffers import gather_roles, keep_in_place
+from slipstream.nets.buffers import gather_roles, keep_in_place, list_weights
 from slipstream.nets.own.actor_critic import CRITICS
 from slipstream.nets.policy import Policy, locate_parameters
 from slipstream.rollout import Array
@@ -23,8 +23,8 @@ from slipstream.workers.updates.autograd import Backward
 class BufferUpdates:
     """Acts on the network that learns, which may be on a device."""
 
-    def __init__(self, backward: Backward, weights: Array) -> None:
-        """`weights` are those of the host's network."""
+    def __init__(self, backward: Backward, weights: Array, trainable: int) -> None:
+        """`weights` are those of the host's network, which are frozen from the offset `trainable` on."""
         self.backward = backward
         self.network = backward.networks[0]
         self.roles = gather_roles(self.network)
@@ -33,6 +33,8 @@ class BufferUpdates:
         self.spans = [slice(piece.offset, piece.end) for piece in pieces]
         of_actor = [name for name in self.roles.statistics if not name.startswith(CRITICS)]
         self.spans_of_actor = [slice(piece.offset, piece.end) for piece in pieces if piece.name in of_actor]
+        tensors = dict(list_weights(self.network))
+        self.frozen = [tensors[piece.name].detach() for piece in pieces if piece.offset >= trainable]
         self.weights = weights
         self.values: list[Array] = []
 
@@ -40,6 +42,7 @@ class BufferUpdates:
     def update_in_place(self, key: tuple[int, ...], is_last: bool) -> Iterator[None]:
         """Enclose one gradient. Noise is drawn after the last one of a batch, so that it enters no ratio."""
         calls: dict[nn.Module, tuple[Any, ...]] = {}
+        frozen = [tensor.clone() for tensor in self.frozen]
         with keep_in_place(self.network, self.names):
             with ExitStack() as hooks:
                 inputs = hooks.enter_context(watch_inputs(self.network, list(self.roles.updates)))
@@ -50,6 +53,8 @@ class BufferUpdates:
                 self._update_statistics(calls, inputs)
                 for path, method in self.roles.redraws.items() if is_last else ():
                     getattr(self.network.get_submodule(path), method)()
+        for tensor, values in zip(self.frozen, frozen, strict=True):
+            tensor.copy_(values)
 
     def _update_statistics(self, calls: dict[nn.Module, tuple[Any, ...]], inputs: dict[str, list[Tensor]]) -> None:
         if self.roles.is_updated_by_calls and not self.backward.learns_in_training_mode:

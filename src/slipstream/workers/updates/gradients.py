@@ -90,7 +90,7 @@ class Gradients:
         if any(policy.flat.list_changing_buffers()):
             from slipstream.workers.updates import buffers  # imports torch
 
-            self.buffers = buffers.BufferUpdates(cast("Backward", self.learning), policy.flat.weights)
+            self.buffers = buffers.BufferUpdates(cast("Backward", self.learning), policy.flat.weights, policy.trainable)
         self.compressor = make_compressor(run, context.index, context.incarnation, len(policy.gradient))
         self.directions: DirectionFinder | None = None
         if run.algo.optimizer == "muon" and is_lock_contended(run):
