@@ -21,6 +21,8 @@ from benchmarks.versus.peers.timed_ppo import Setting, Tally, run_peer
 
 BETAS = 0.9, 0.999
 CLIP = 10.0  # of normalized observations and rewards
+# One C++ file for each graph, and no test of instruction sets: compiling then takes 40 % of the default CPU time.
+OPTIONS = {"cpp_wrapper": True, "cpp_cache_precompile_headers": False, "cpp.vec_isa_ok": True}
 
 
 class Batch(NamedTuple):
@@ -54,7 +56,7 @@ class Agent:
         noise = torch.empty(self.setting.rollout_steps, self.setting.envs, self.network.pi[-1].out_features)
         return noise.normal_() if self.is_continuous else -noise.exponential_().log()
 
-    @torch.compile(fullgraph=True, dynamic=False)
+    @torch.compile(fullgraph=True, dynamic=False, options=OPTIONS)
     def choose_actions(self, obs: Tensor, noise: Tensor) -> Tensor:
         """Sample the policy."""
         output = self.network.pi(obs)
@@ -91,7 +93,7 @@ class Agent:
         error = 0.5 * (value - batch.target).square()
         return (weight * (setting.value_coefficient * error - surrogate - setting.entropy * entropy)).sum()
 
-    @torch.compile(fullgraph=True, dynamic=False)
+    @torch.compile(fullgraph=True, dynamic=False, options=OPTIONS)
     def update_weights(self, batch: Batch, indices: Tensor) -> None:
         """Take one step of Adam on these transitions."""
         setting = self.setting

@@ -79,7 +79,7 @@ def train_agent(setting: Setting, threads: int, tally: Tally) -> None:
         ent_coef=setting.entropy,
         vf_coef=setting.value_coefficient / 2,  # our loss halves the squared error
         max_grad_norm=setting.max_gradient_norm,
-        policy_kwargs=translate_layers(network.pi) | {"optimizer_kwargs": {"eps": setting.epsilon}},
+        policy_kwargs=translate_layers(network.pi) | {"ortho_init": True, "optimizer_kwargs": {"eps": setting.epsilon}},
         seed=setting.seed,
     )
     weights = jax.tree.leaves([model.policy.actor_state.params, model.policy.vf_state.params])
