@@ -93,7 +93,7 @@ ROWS = {
         EAGER,
     ),
     "gelu": Row(
-        "PPO, 512 × 512 with GELU",
+        "PPO, 512, 512 with GELU",
         "HalfCheetah-v5",
         {"algorithm": "ppo", "network": networks.make_gelu},
         WITHOUT_KERNELS,

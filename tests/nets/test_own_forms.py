@@ -36,6 +36,30 @@ def with_forward(forward: Any, base: type = own.Separate) -> type:
     return type("Mine", (base,), {"forward": forward})
 
 
+class ClipGradient(torch.autograd.Function):
+    forward = staticmethod(lambda _, x: x.clone())
+    backward = staticmethod(lambda _, gradient: gradient.clamp(-99, 99))
+
+
+def clip_by_function(self: Any, x: Tensor) -> Any:
+    return self.actor(x), self.critic[1:](ClipGradient.apply(self.critic[0](x)))
+
+
+def clip_by_hook(self: Any, x: Tensor) -> Any:
+    value = self.critic(x)
+    if value.requires_grad:
+        value.register_hook(lambda gradient: gradient.clamp(-99, 99))
+    return self.actor(x), value
+
+
+def clamp_in_training(self: Any, x: Tensor) -> Any:
+    return own.Separate.forward(self, x.clamp(-99, 99) if self.training else x)
+
+
+def round_to_half(self: Any, x: Tensor) -> Any:
+    return own.Separate.forward(self, x.to(torch.float16).float())
+
+
 class CellFirst(own.WithCell):
     def make_memory(self) -> Any:
         return nn.LSTMCell(4, 16)
@@ -143,6 +167,10 @@ IMAGES, CHANNELS_LAST = (make_task(spaces.Box(0, 255, shape, np.uint8)) for shap
         (with_forward(mask_logits), DISCRETE, "and a mask", "invert"),
         (with_forward(mask_forbidden_logits), DISCRETE, "and a mask", "masked_fill"),
         (with_forward(add_to_probabilities), DISCRETE, "returns probabilities", "add"),
+        (with_forward(clip_by_function), DISCRETE, "returns logits", "the gradient that ClipGradient defines"),
+        (with_forward(clip_by_hook), DISCRETE, "returns logits", "register_hook"),
+        (with_forward(clamp_in_training), DISCRETE, "returns logits", "clamp"),
+        (with_forward(round_to_half), DISCRETE, "returns logits", "half precision"),
         (own.RecurrentQ, BY_VALUE, "returns Q-values, its state [B, 16]", "a recurrent Q-network"),
         (CellQ, BY_VALUE, "returns Q-values, its state", "a recurrent Q-network"),
         (WithStd, make_task(numbers=4), "returns a distribution", ""),
@@ -310,6 +338,17 @@ def warm_up(self: Any, x: Tensor) -> Any:
     return own.Separate.forward(self, x if self.calls < 1_000 else 2 * x)
 
 
+def clamp_in_place(self: Any, x: Tensor) -> Any:
+    self.actor[0].bias.data.clamp_(-99, 99)
+    return own.Separate.forward(self, x)
+
+
+def replace_data(self: Any, x: Tensor) -> Any:
+    if self.training:
+        self.actor[0].bias.data = self.actor[0].bias.data.clamp(-99, 99)
+    return own.Separate.forward(self, x)
+
+
 def project(self: Any, x: Tensor) -> Any:
     return own.Separate.forward(self, x * self.factors)
 
@@ -322,6 +361,8 @@ def project(self: Any, x: Tensor) -> Any:
         (project, lambda: {"factors": torch.randn(4)}, "factors is drawn again"),
         (standardize, lambda: {"moments": Moments()}, "moments keeps statistics"),
         (warm_up, lambda: {"calls": 0}, "calls changes with each call"),
+        (clamp_in_place, dict, "its forward changes the parameter actor.0.bias in place"),
+        (replace_data, dict, "its forward changes the parameter actor.0.bias in place"),
         (project, lambda: {"factors": torch.ones(4), "unused": torch.randn(4)}, ""),
     ],
 )

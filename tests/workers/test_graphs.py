@@ -21,7 +21,7 @@ from slipstream.algos import a3c, ppo
 from slipstream.assembly.compilation import find_start_of_compiled_acting, find_start_of_compiled_loss
 from slipstream.nets.graphs import cache, function
 from slipstream.nets.graphs.acting import GraphActing
-from slipstream.nets.graphs.source import Source
+from slipstream.nets.graphs.source import InputShape, Source
 from slipstream.planning.gradient_options import refuse_gradient_option
 from slipstream.varying import Untraceable
 from slipstream.workers.updates.graphs import GraphGradient
@@ -78,6 +78,16 @@ def slow(*values: object) -> Any:
     return pytest.param(*values, marks=pytest.mark.slow)
 
 
+class Reparametrized(Separate):
+    def __init__(self, obs_dim: int, n_actions: int) -> None:
+        super().__init__(obs_dim, n_actions)
+        torch.nn.utils.parametrizations.weight_norm(self.actor[0])
+
+    def forward(self, x: torch.Tensor) -> Any:
+        self.distribution = torch.distributions.Categorical(logits=self.actor(x))
+        return self.distribution, self.critic(x)
+
+
 SCHEDULES = {"rollout_steps": 64, "epochs": 1, "minibatches": 2, "clip_schedule": "linear", "entropy": 0.5}
 SCHEDULES |= {"entropy_schedule": "cosine"}
 PAIR = {"actor": GaussianActor, "critic": Critic}
@@ -92,6 +102,7 @@ PAIR = {"actor": GaussianActor, "critic": Critic}
         slow("CartPole-v1", {"algorithm": "a3c", "network": Separate, **ON_POLICY}),
         slow("Pendulum-v1", {"algorithm": "ppo", "algo": SCHEDULES | {"bound_penalty": 1.0}, **ON_POLICY}),
         slow("CartPole-v1", {"algorithm": "ppo", "explore": "rnd", "algo": SCHEDULES, **ON_POLICY}),
+        slow("CartPole-v1", {"algorithm": "a3c", "network": Reparametrized, **ON_POLICY}),
         slow("CartPole-v1", {"algorithm": "impala", **ON_POLICY}),
         slow("CartPole-v1", {"algorithm": "appo", "algo": SCHEDULES, **ON_POLICY}),
         slow("CartPole-v1", {"algorithm": "nstep_q", **ON_POLICY}),
@@ -118,6 +129,9 @@ EDITS = {
     "branch": (a3c, RETURN, "total = total * (2 if steps < 300 else 1 - steps / horizon)", "", ""),
     "counter": (ppo, RETURN, "CALLS.append(1); total = total * (len(CALLS) < 999)", "CALLS = []", "it changes CALLS"),
     "halving": (a3c, RETURN, "total = total * 2 ** -(steps // 200)", "", ""),
+    "class": (ppo, RETURN, "Count.calls += 1", "class Count:\n    calls = 0", "it changes Count.calls"),
+    "attribute": (ppo, RETURN, "policy.phase = steps // 10**6", "", "it changes policy.phase"),
+    "late noise": (ppo, RETURN, "total = total + steps * torch.randn(())", "", "it draws random numbers from torch"),
     "item": (ppo, RETURN, "total = total / max(1.0, value_loss.item())", "", "Python reads the values of a tensor"),
     "noise": (ppo, RETURN, "total = total * np.random.rand()", "", "it draws random numbers"),
     "math": (ppo, RETURN, "total = total * math.exp(-steps / 99)", "", "a number that changes"),
@@ -139,6 +153,27 @@ def test_an_edited_loss_is_followed_or_stays_eager(edit: str, compared: dict[str
     assert len(said) == bool(reason)
     assert all(reason in text for text in said)
     assert compared["the loss"] == (0 if reason else result.updates)
+
+
+@pytest.mark.trains
+@pytest.mark.parametrize(
+    ("change", "value", "head", "name"),
+    [
+        ("policy.scale = 0.9 * vars(policy).get('scale', 1)", "policy.scale", "", "policy.scale"),
+        slow("policy.scale = policy.v.bias.detach() + 1", "policy.scale.sum()", "", "policy.scale"),
+        slow("STATE['scale'] *= 0.9", "STATE['scale']", "STATE = {'scale': 1.0}", "STATE.scale"),
+        slow("SCALE[0] *= 0.9", "float(SCALE[0])", "SCALE = np.ones(1)", "SCALE"),
+    ],
+)
+def test_a_value_that_changes_between_calls_ends_the_graph(
+    change: str, value: str, head: str, name: str, compared: dict[str, int], tmp_path: Path
+) -> None:
+    file = Path(copy_algorithm(ppo, tmp_path, RETURN, f"total = total * {value}", head))
+    first = "    log_prob, predicted ="
+    file.write_text(file.read_text(encoding="utf-8").replace(first, f"    {change}\n{first}"), encoding="utf-8")
+    result = ss.train("CartPole-v1", algorithm=str(file), algo=SCHEDULES, **SMALL, **ON_POLICY, run=tmp_path / "run")
+    assert [text for text in read_messages(result.directory) if f"eager torch, as {name} changes during" in text]
+    assert result.updates > compared["the loss"] == SCHEDULES["minibatches"]
 
 
 @pytest.mark.slow
@@ -175,6 +210,17 @@ def test_inductor_compiles_once_for_all_workers_and_the_run_resumes_and_replays(
     assert not [text for text in said if "eager" in text]
     assert len(list(tmp_path.glob("slipstream/graphs/*/done/graph.so"))) == 1
     assert ss.replay(tmp_path / "run").identical
+
+
+@needs_compiler
+@pytest.mark.slow
+@pytest.mark.timeout(400)
+def test_a_damaged_library_is_compiled_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    source = Source("def forward(self, x):\n    return (x + 1,)", [InputShape.from_tensor(torch.ones(2), None)], 1)
+    library = cache.obtain_library(source, lambda: None, since=0)
+    library.write_bytes(library.read_bytes()[:1000])
+    assert cache.obtain_library(source, lambda: None, since=0).stat().st_size > 1000
 
 
 @pytest.mark.slow

@@ -6,6 +6,7 @@ same weights, and a replay needs no record of it.
 
 from __future__ import annotations
 
+import inspect
 import math
 from typing import TYPE_CHECKING
 
@@ -52,11 +53,13 @@ def _find_start(run: Run, saved: float) -> float:
     return first if saved * (run.total_steps - first) >= MIN_RETURN * COMPILE_SECONDS else math.inf
 
 
-def describe_compilation(context: WorkerContext, precision: str) -> Compilation:
+def describe_compilation(context: WorkerContext, policy: PolicyCopy, precision: str) -> Compilation:
     """Describe a worker to `nets/graphs`, whose import takes a second."""
     from slipstream.nets.graphs.function import Compilation
 
-    return Compilation(bool(context.run.compile), precision, context.log, lambda: HEARTBEAT.get()())
+    loss = context.run.traits.loss
+    roots = {"policy": policy.network, "target": policy.target, "function": inspect.unwrap(loss), "loss": vars(loss)}
+    return Compilation(bool(context.run.compile), precision, context.log, lambda: HEARTBEAT.get()(), roots)
 
 
 def compile_acting(context: WorkerContext, policy: PolicyCopy, eager: Forward, rows: int) -> Forward:
@@ -71,7 +74,7 @@ def compile_acting(context: WorkerContext, policy: PolicyCopy, eager: Forward, r
         if compiled is None:
             from slipstream.nets.graphs.acting import GraphActing
 
-            compilation = describe_compilation(context, "float32")
+            compilation = describe_compilation(context, policy, "float32")
             compiled = GraphActing(policy.network, eager, context.run.has_q_ensemble, compilation)  # type: ignore[arg-type]
         return compiled(obs, state, starts)
 

@@ -10,7 +10,7 @@ from slipstream.errors import RunFailed
 ENVIRONMENT = "an environment that is not deterministic given its seed, or whose code or version is another one now"
 ARITHMETIC = (
     "changed code of the network or the loss; where torch computes them, other versions of torch or NumPy, another "
-    "kind of CPU, or compiled kernels on one side only (slipstream doctor)"
+    "kind of CPU, or kernels (slipstream doctor) or a C++ compiler on one side only"
 )
 
 

@@ -137,15 +137,15 @@ def list_minibatch_arguments(call: Call, recording: Recording) -> dict[str, Argu
         return call.experience[name]  # type: ignore[no-any-return]
 
     def describe_arrays() -> object:
-        return [(name, a.dtype, a.ndim, a.shape[2:], a.size == 0) for name, a in call.experience.items()]
+        return {name: (a.dtype, a.ndim, a.shape[2:], a.size == 0) for name, a in call.experience.items()}
 
     state = call.experience.get("state")
     if state is None or state.size or recording.assume(lambda: len(read("state")) < 2):
-        recording.assume(lambda: [(name, _describe_array(array)) for name, array in call.experience.items()])
-        return {name: Argument(partial(read, name)) for name in call.experience}
+        recording.assume(lambda: {name: _describe_array(array) for name, array in call.experience.items()})
+        return {name: Argument(partial(read, name)) for name in sorted(call.experience)}
     axes = {name: _find_varying_axis(name, array, len(state)) for name, array in call.experience.items()}
     recording.assume(describe_arrays)
-    return {name: Argument(partial(read, name), axis) for name, axis in axes.items()}
+    return {name: Argument(partial(read, name), axis) for name, axis in sorted(axes.items())}
 
 
 def _find_varying_axis(name: str, array: Array, rows: int) -> int:

@@ -14,11 +14,11 @@ from pathlib import Path
 import numpy as np
 import torch
 from torch import Tensor
-from torch.utils.flop_counter import FlopCounterMode
 
 from slipstream.errors import format_one_line
 from slipstream.nets.graphs.cache import obtain_library, require_compiler
 from slipstream.nets.graphs.host_calls import HOST_CALLS
+from slipstream.nets.graphs.python_state import PythonState
 from slipstream.nets.graphs.recording import Recording, read_tensor
 from slipstream.nets.graphs.source import Source
 from slipstream.nets.own.sampling import watch_distributions
@@ -42,12 +42,14 @@ class Compilation:
         precision: of the arithmetic.
         log: the worker's.
         beat: the worker's heartbeat, which may raise.
+        roots: the objects through which the user's code reads Python values; see `PythonState`.
     """
 
     is_forced: bool
     precision: str
     log: Recipient
     beat: Callable[[], None]
+    roots: Mapping[str, object]
 
 
 class Graph:
@@ -77,6 +79,8 @@ class GraphFunction(ABC):
         self.compilation = compilation
         self.variants: list[tuple[Recording, Graph | None]] = []
         self.made_at = time.time()
+        self.state: PythonState | None = None  # that the graphs have read
+        self.is_abandoned = False
 
     @abstractmethod
     def record(self, recording: Recording) -> Source:
@@ -88,6 +92,11 @@ class GraphFunction(ABC):
 
     def find_graph(self) -> Graph | None:
         """Return the graph for the present call, which is made at the first such call; None: torch is eager."""
+        if self.state is not None and (name := self.state.find_change()):
+            self._warn(f"{name} changes during the run, which a graph would not follow")
+            self.state, self.is_abandoned = None, True
+        if self.is_abandoned:
+            return None
         for recording, graph in self.variants:
             if recording.holds():
                 return graph
@@ -108,24 +117,37 @@ class GraphFunction(ABC):
             except NoGain as reason:
                 log("info", f"{self.title} is not compiled, as {reason}")
             except Exception as error:  # whatever torch cannot trace, it still computes eagerly
-                warn("speed", f"compile: {self.title} runs in eager torch, as {_explain(error)}", log)
+                self._warn(_explain(error))
         self.variants.append((recording, graph))
         return graph
 
+    def _warn(self, reason: str) -> None:
+        warn("speed", f"compile: {self.title} runs in eager torch, as {reason}", self.compilation.log)
+
     def _make_graph(self, recording: Recording, expected: Results) -> Graph:
         require_compiler()
-        with FlopCounterMode(display=False) as arithmetic:
-            self.rehearse(None)
+        state = PythonState(self.compilation.roots)
         if _find_difference(self.rehearse(None), expected, tolerance=0):
             raise Untraceable("two calls give different results: it draws random numbers, or keeps a state")
+        _require_same(state)
         with RECORDING, watch_distributions(), warnings.catch_warnings(action="ignore"):
-            source = self.record(recording)
-        if arithmetic.get_total_flops() > MAX_FLOP_PER_OPERATION * source.operations and not self.compilation.is_forced:
+            try:
+                source = self.record(recording)
+                _require_same(state)
+            finally:
+                state.restore()
+        if recording.flop > MAX_FLOP_PER_OPERATION * source.operations and not self.compilation.is_forced:
             raise NoGain("its time goes into products and convolutions, which compiling does not speed up")
         graph = Graph(obtain_library(source, self.compilation.beat, self.made_at), recording)
         if name := _find_difference(self.rehearse(graph), expected, TOLERANCES[self.compilation.precision]):
             raise Untraceable(f"the compiled graph differs from it in {name}")
+        self.state = state
         return graph
+
+
+def _require_same(state: PythonState) -> None:
+    if name := state.find_change():
+        raise Untraceable(f"it changes {name}, which a graph would not do")
 
 
 def _find_difference(found: Results, expected: Results, tolerance: float) -> str:
@@ -150,6 +172,8 @@ def _measure_finite(values: Array) -> float:
 def _explain(error: Exception) -> str:
     """Give the reason, and the last line of the user's code that has led to it."""
     reason = str(error)
+    if isinstance(error, OSError):
+        return f"the cache of graphs cannot be used ({reason}); set XDG_CACHE_HOME"
     if not isinstance(error, Untraceable):
         reason = f"it cannot be recorded ({type(error).__name__}: {format_one_line(reason)[:200]})"
     libraries = tuple(str(Path(file).parents[up]) for file, up in ((torch.__file__, 0), (__file__, 2)))

@@ -21,6 +21,7 @@ from torch.fx.experimental.proxy_tensor import make_fx
 from torch.fx.experimental.symbolic_shapes import DimDynamic, ShapeEnv, StatelessSymbolicContext
 from torch.overrides import TorchFunctionMode
 from torch.utils._python_dispatch import _disable_current_modes
+from torch.utils.flop_counter import flop_registry
 
 from slipstream.nets.graphs.host_calls import HostCall
 from slipstream.nets.graphs.source import InputShape, Source
@@ -52,6 +53,7 @@ class Recording(TorchFunctionMode):
         feeds: of the first inputs, each with the tensor that it gave for the recording.
         constants: the other inputs. They may change in place, as weights do.
         names: what the recorded function calls its outputs.
+        flop: the operations on floats of its products and convolutions.
         is_active: the function is being recorded, and is not in a call of the host.
     """
 
@@ -62,6 +64,7 @@ class Recording(TorchFunctionMode):
         self.constants: list[Tensor] = []
         self.host_calls: list[HostCall] = []
         self.names: list[str] = []
+        self.flop = 0
         self.is_active = False
         self._origins: dict[int, tuple[Tensor, Read]] = {}  # the tensor is kept, so that no other gets its id
         self._calls = 0
@@ -161,7 +164,10 @@ class Recording(TorchFunctionMode):
             self._assume_size(sizes, arguments)
         finally:
             self.is_active = False
+        self.flop = sum(map(_count_flop, module.graph.nodes))
         self._lift_tensors(module, len(arguments))
+        if any(map(_is_random, module.graph.nodes)):
+            raise Untraceable("it draws random numbers from torch")
         tensors = [*(example for _, example in self.feeds), *self.constants]
         axes = {number: each.varying_axis for number, each in enumerate(arguments)}
         shapes = [InputShape.from_tensor(tensor, axes.get(number)) for number, tensor in enumerate(tensors)]
@@ -197,6 +203,20 @@ class Recording(TorchFunctionMode):
         for node, tensor in uses:
             node.replace_all_uses_with(inputs[id(tensor)])
             graph.erase_node(node)
+
+
+def _count_flop(node: fx.Node) -> int:
+    if not isinstance(node.target, torch._ops.OpOverload) or node.target.overloadpacket not in flop_registry:
+        return 0
+    args, kwargs = fx.map_arg((node.args, node.kwargs), lambda each: each.meta["val"])
+    return int(flop_registry[node.target.overloadpacket](*args, **kwargs, out_val=node.meta["val"]))
+
+
+def _is_random(node: fx.Node) -> bool:
+    """Attention counts as random for its dropout, which on a CPU is an operation of its own."""
+    if not isinstance(node.target, torch._ops.OpOverload) or "attention" in str(node.target):
+        return False
+    return torch.Tag.nondeterministic_seeded in node.target.tags and bool(node.users or node.target._schema.is_mutable)
 
 
 def _make_fake(mode: FakeTensorMode, example: Tensor, varying_axis: int | None) -> Tensor:

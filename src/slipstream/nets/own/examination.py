@@ -192,6 +192,8 @@ def _verify_plan(plan: Plan, comparison: Comparison, library: Library) -> None:
         learning = compute_outputs(policy.network, policy.form, task)
     if not learning.equal(compute_outputs(policy.network, policy.form, task)):
         raise tracing.Uncovered("noise in training, such as dropout")
+    if uncovered := tracing.find_uncovered_learning(policy):
+        raise tracing.Uncovered(uncovered)
     try:
         twin = TracedPolicy(library, plan, task, comparison.weights.copy)
         agrees = comparison.agrees(*comparison.differentiate_in_kernels(twin)) and comparison.agrees_in_acting(twin)

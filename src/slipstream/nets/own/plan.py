@@ -65,5 +65,5 @@ class Plan:
 
         shapes = [(name, tuple(shape)) for name, shape in values["shapes"]]
         value = None if values["value"] is None else read_steps("value")
-        steps = {"shared": read_steps("shared"), "policy": read_steps("policy"), "value": value}
-        return Plan(**values | steps | {"shapes": shapes})
+        read: Json = {"shapes": shapes, "shared": read_steps("shared"), "policy": read_steps("policy"), "value": value}
+        return Plan(**values | read)

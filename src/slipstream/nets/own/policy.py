@@ -48,6 +48,7 @@ def set_up_policy(policy: Any, task: Task, form: Form, net: Net) -> None:
     policy.task = task
     policy.form = form
     policy.precision = "float32"
+    policy.auxiliary_losses = None
     policy.torso = policy.value_torso = policy.core = policy.own = None
     policy.spread = policy.ensemble = policy.novelty = policy.log_std = None
     policy.register_buffer("middle", torch.from_numpy(task.middle.copy()), persistent=False)

@@ -15,13 +15,14 @@ from typing import Any
 
 import torch
 from torch import Tensor, nn
+from torch.autograd.function import BackwardCFunction
 from torch.overrides import TorchFunctionMode
 from torch.utils._pytree import tree_leaves
 
 from slipstream.nets.buffers import list_weights
 from slipstream.nets.copies import list_hooks
 from slipstream.nets.own import inputs
-from slipstream.nets.own.checks import are_close
+from slipstream.nets.own.checks import are_close, use_mode
 from slipstream.nets.own.draws import ROWS, draw_observations, draw_state
 from slipstream.nets.own.form import DISTRIBUTION, call_module
 from slipstream.nets.own.keras_model import KerasModule
@@ -33,7 +34,7 @@ SHAPING = "view reshape flatten squeeze unsqueeze contiguous permute transpose t
 OF_DISTRIBUTIONS = "softmax log_softmax logsumexp sub sum div exp expand expand_as broadcast_tensors"
 PASSED_OVER = {*SHAPING.split(), *OF_DISTRIBUTIONS.split()}
 SCALING = {"mul", "rmul", "truediv", "true_divide", "divide", "multiply"}
-READING_VALUES = {"bool", "item", "tolist", "numpy", "array", "int", "index", "float"}
+READING_VALUES = {"bool", "item", "tolist", "numpy", "array", "int", "index", "float", "register_hook"}
 PLAIN_ACTIVATIONS = {"relu", "relu6", "tanh", "sigmoid", "silu", "selu"}
 CELLS = {"lstm_cell": LSTM, "lstm": LSTM, "gru_cell": GRU, "gru": GRU}
 LAYERS = {"linear", "matmul", "conv2d", "layer_norm", *CELLS}
@@ -88,6 +89,7 @@ class Tracer(TorchFunctionMode):
         self.uncovered = ""
         self.first_input: float | None = None
         self.altered: set[int] = set()
+        self.given: list[Tensor] = []  # to any operation
 
     def __torch_function__(
         self, func: Callable[..., Any], types: object, args: Any = (), kwargs: Mapping[str, Any] | None = None
@@ -98,6 +100,7 @@ class Tracer(TorchFunctionMode):
         made = [each for each in tree_leaves(result) if isinstance(each, Tensor)]
         if not given or not (made or name in READING_VALUES):
             return result
+        self.given += given
         chain = max(map(self.get_chain, given), key=len)
         is_altered = any(id(each) in self.altered for each in given)
         if name in LAYERS and not chain:
@@ -105,6 +108,8 @@ class Tracer(TorchFunctionMode):
             self.first_input = largest if self.first_input is None else self.first_input
             is_altered = largest != self.first_input or (is_altered and name == "layer_norm")
         is_hidden = is_altered and name in HIDING
+        if not self.uncovered and any(each.dtype in (torch.float16, torch.bfloat16) for each in made):
+            self.uncovered = self.layers.locate("half precision")
         extended = self._extend(chain, name, args, kwargs or {}, given) if made and not is_hidden else None
         if extended is None and not self.uncovered:
             self.uncovered = self.layers.locate(f"arithmetic before {name}" if is_hidden else name)
@@ -202,6 +207,18 @@ def trace_module(policy: OwnPolicy) -> tuple[Tracer, list[Any]]:
     obs, state = draw_observations(policy.task, ROWS), draw_state(policy.network, policy.form, ROWS)
     with tracer.layers.watch(policy.network), torch.no_grad():
         return tracer, call_module(policy.network, policy.form, policy.task, obs, state, around=tracer)
+
+
+def find_uncovered_learning(policy: OwnPolicy) -> str:
+    """Name what a module does only while it learns. A limit of its values or gradients may not act on drawn ones."""
+    tracer = Tracer(policy)
+    obs, state = draw_observations(policy.task, ROWS), draw_state(policy.network, policy.form, ROWS)
+    with use_mode(policy.network, is_training=True), tracer.layers.watch(policy.network), torch.enable_grad():
+        outputs = call_module(policy.network, policy.form, policy.task, obs, state, around=tracer)
+    for tensor in [*tracer.given, *(each for each in outputs if isinstance(each, Tensor))]:
+        if isinstance(tensor.grad_fn, BackwardCFunction):
+            return f"the gradient that {type(tensor.grad_fn).__name__.removesuffix('Backward')} defines"
+    return tracer.uncovered
 
 
 def _find_uncovered_use(policy: OwnPolicy) -> str:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any
 
 import numpy as np
 import torch
 from torch import Tensor, nn
+from torch.overrides import TorchFunctionMode
 
 from slipstream.config.values import Json
 from slipstream.errors import USER_ERRORS
@@ -30,6 +31,7 @@ UNREACHED = "gets no gradient, so it would not be trained. Use it, or call requi
 ONLY_IN_TRAINING = (
     "acts only in train() mode, which would enter the probability ratios of this algorithm; use a3c or dqn"
 )
+ASSIGNMENTS = {"__setitem__", "__iadd__", "__isub__", "__imul__", "__itruediv__"}
 
 
 def list_untrained_parameters(network: nn.Module, compute: Callable[[], Tensor]) -> Json:
@@ -94,7 +96,7 @@ def find_outside_weights(
     for name, value in outside.items():
         if _has_running_statistics(value) and _is_read(vars(value), lambda: compute(module), expected):
             return f"{name} keeps statistics that the state_dict lacks. Make it an nn.Module with buffers"
-    if problem := _check_updates(module, compute):
+    if problem := _find_written_parameter(module, compute) or _check_updates(module, compute):
         return problem
     if counter := _find_counter(module, compute):
         return f"{counter} changes with each call and affects the outputs, which workers do not share"
@@ -112,6 +114,39 @@ def find_outside_weights(
 
 def _has_running_statistics(value: object) -> bool:
     return not isinstance(value, nn.Module) and hasattr(value, "__dict__") and any(map(UPDATES.fullmatch, dir(value)))
+
+
+class ParameterWrites(TorchFunctionMode):
+    """Notes the trained parameters that are changed in place, also where their values stay the same."""
+
+    def __init__(self, module: nn.Module) -> None:
+        super().__init__()
+        trained = [(name, each) for name, each in module.named_parameters() if each.requires_grad and each.numel()]
+        self.names = {each.data_ptr(): name for name, each in trained}
+        self.written: list[str] = []
+
+    def __torch_function__(
+        self, func: Callable[..., Any], types: object, args: Any = (), kwargs: Mapping[str, Any] | None = None
+    ) -> Any:
+        name = getattr(func, "__name__", "")
+        is_in_place = name in ASSIGNMENTS or (name.endswith("_") and not name.endswith(("__", "grad_")))
+        is_in_place = is_in_place or func == Tensor.data.__set__  # type: ignore[attr-defined]
+        if is_in_place and args and isinstance(args[0], Tensor) and args[0].data_ptr() in self.names:
+            self.written.append(self.names[args[0].data_ptr()])
+        return func(*args, **(kwargs or {}))
+
+
+def _find_written_parameter(module: nn.Module, compute: Callable[[nn.Module], Tensor]) -> str:
+    writes = ParameterWrites(module)
+    for is_training in (False, True):
+        with use_mode(module, is_training), writes:
+            compute(module)
+    if not writes.written:
+        return ""
+    return (
+        f"its forward changes the parameter {writes.written[0]} in place, which only one worker's copy would keep. "
+        "Compute a new tensor from it, as clamp does in the place of clamp_"
+    )
 
 
 def _check_updates(original: nn.Module, compute: Callable[[nn.Module], Tensor]) -> str:

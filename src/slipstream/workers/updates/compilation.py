@@ -43,7 +43,8 @@ def make_shortcut(context: WorkerContext, policy: PolicyCopy, backward: Backward
     def make_graph() -> Shortcut:
         from slipstream.workers.updates.graphs import GraphGradient
 
-        return GraphGradient(backward, policy.gradient, describe_compilation(context, run.precision)).compute_gradient
+        compilation = describe_compilation(context, policy, run.precision)
+        return GraphGradient(backward, policy.gradient, compilation).compute_gradient
 
     def compute_gradient(
         batch: object, steps: int, auxiliary: Callable[[], dict[str, float]], key: tuple[int, ...]

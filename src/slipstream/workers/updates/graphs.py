@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-import pickle
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import contextmanager, nullcontext
 from copy import deepcopy
-from types import FunctionType
 from typing import cast
 
 import numpy as np
 import torch
 from torch import Tensor
 
-from slipstream.algos._tensor_loss import TensorLoss
 from slipstream.nets.buffers import list_weights
 from slipstream.nets.graphs.experience import Call, StandIn, list_minibatch_arguments, make_stand_in
 from slipstream.nets.graphs.function import Compilation, Graph, GraphFunction, Results
@@ -21,7 +18,7 @@ from slipstream.nets.graphs.recording import Recording
 from slipstream.nets.graphs.source import Source
 from slipstream.nets.policy import locate_parameters
 from slipstream.rollout import Array
-from slipstream.varying import Untraceable, Varying
+from slipstream.varying import Varying
 from slipstream.workers.updates.autograd import Backward
 
 
@@ -83,11 +80,6 @@ class GraphGradient(GraphFunction):
     def record(self, recording: Recording) -> Source:
         """See `GraphFunction.record`."""
         call = self.call
-        state = self._list_python_state()
-        self.rehearse(None)
-        for name, value in self._list_python_state().items():
-            if state.get(name) != value:
-                raise Untraceable(f"it changes {name}, which a graph would not do")
         with self._use_copy():
             if not isinstance(call.experience, dict):
                 return recording.record(lambda: self._differentiate(make_stand_in(call, recording), recording), [])
@@ -96,21 +88,6 @@ class GraphGradient(GraphFunction):
                 lambda *tensors: self._differentiate(dict(zip(arguments, tensors, strict=True)), recording),
                 list(arguments.values()),
             )
-
-    def _list_python_state(self) -> dict[str, bytes]:
-        """Pickle the places in which a loss may count its calls: its module, its closure, and the policy."""
-        loss = cast(TensorLoss, self.backward.algorithm.loss)
-        function = cast(FunctionType, loss.function)
-        values = {name: value for name, value in vars(self.backward.policy).items() if not name.startswith("_")}
-        values |= {f"loss.{name}": value for name, value in vars(loss).items()}
-        values |= {name: value for name, value in function.__globals__.items() if not name.startswith("__")}
-        cells = zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)
-        values |= {name: cell.cell_contents for name, cell in cells}
-        state = {}
-        for name, value in values.items():
-            with suppress(Exception):  # such as a module
-                state[name] = pickle.dumps(value.detach().numpy() if isinstance(value, Tensor) else value)
-        return state
 
     def _differentiate(self, experience: object, recording: Recording) -> list[Tensor]:
         """Return the flat gradient, the terms, and the TD errors if the loss has any."""
