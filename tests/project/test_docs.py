@@ -337,6 +337,9 @@ def test_the_figures_of_the_readme_are_the_headlines() -> None:
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
     network = table("benchmarks/RESULTS.md", "Your own network")[0]
     assert f"trains {network[4]} times as fast as in a textbook A3C" in readme
+    brought = table("benchmarks/RESULTS.md", "Any network and any loss")
+    ratios = [float(row[5]) for row in brought if row[3:4] == ["SB3"] and "built-in" not in row[0]]
+    assert f"trains {min(ratios):.1f} to {max(ratios):.1f} times as fast as in Stable-Baselines3" in readme
     seconds = sorted(map(int, table("benchmarks/RESULTS.md", "Batched simulators")[0][1].split(" · ")))
     assert f"its return in {seconds[0]} to {seconds[-1]} seconds" in readme
     unseen = table("benchmarks/RESULTS.md", "Unseen simulators")

@@ -21,6 +21,7 @@ from slipstream.algos import a3c, ppo
 from slipstream.assembly.compilation import find_start_of_compiled_acting, find_start_of_compiled_loss
 from slipstream.nets.graphs import cache, function
 from slipstream.nets.graphs.acting import GraphActing
+from slipstream.nets.graphs.python_state import PythonState
 from slipstream.nets.graphs.source import InputShape, Source
 from slipstream.planning.gradient_options import refuse_gradient_option
 from slipstream.varying import Untraceable
@@ -236,6 +237,19 @@ def test_a_failed_compilation_is_not_repeated_by_the_next_worker(
             cache.obtain_library(source, lambda beats=beats: beats.append(None), since=0)
         waits.append(bool(beats))
     assert waits == [True, False]
+
+
+def test_a_change_in_a_module_that_the_loss_calls_is_found() -> None:
+    helpers: dict[str, Any] = {"__name__": "helpers_of_a_loss"}
+    exec("SCALES = [1.0]\ndef get_scale():\n    return SCALES[0]", helpers)
+    algorithm = {"__name__": "an_algorithm", "get_scale": helpers["get_scale"]}
+    exec("def loss():\n    return get_scale()", algorithm)
+    state = PythonState({"function": algorithm["loss"]})
+    assert state.find_change() == ""
+    helpers["SCALES"][0] = 0.5
+    assert state.find_change() == "SCALES"
+    state.restore()
+    assert helpers["SCALES"] == [1.0]
 
 
 def test_only_a_run_that_repays_it_is_compiled() -> None:

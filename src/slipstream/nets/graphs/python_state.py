@@ -19,6 +19,7 @@ from torch.distributions import Distribution
 
 MAX_DEPTH = 6  # of containers and objects within each other; the layers of a network do not count
 MAX_ENTRIES = 1_000  # of a container whose entries are followed, or of an array whose values are
+USUAL_ATTRIBUTES = frozenset(vars(nn.Module()))
 LIBRARIES = (sysconfig.get_path("stdlib"), *site.getsitepackages(), str(Path(__file__).parents[2]))
 
 
@@ -73,11 +74,13 @@ class PythonState:
             self._follow(name, type(layer), vars(type(layer)), 1)
 
     def _visit_function(self, function: FunctionType, depth: int) -> None:
-        """Its globals count only for a root, which is the loss."""
-        if depth == MAX_DEPTH:
-            self._follow("", function.__globals__, function.__globals__, depth)
-        elif not _is_users(function.__module__):
+        """The root is the loss, also a built-in one. The globals of a script hold all that it does beside the run."""
+        is_root = depth == MAX_DEPTH
+        if not (is_root or _is_users(function.__module__)):
             return
+        if (is_root or function.__module__ != "__main__") and id(function.__globals__) not in self.seen:
+            self.seen.add(id(function.__globals__))
+            self._follow("", function.__globals__, function.__globals__, depth)
         self._follow(function.__name__, function, vars(function), depth)
         self._visit(function.__name__, function.__defaults__, depth - 1)
         for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
@@ -115,9 +118,6 @@ class PythonState:
             elif isinstance(entries, list | deque) and _find_changed_key(entries, copy) is not None:
                 entries.clear()
                 entries.extend(copy)
-
-
-USUAL_ATTRIBUTES = frozenset(vars(nn.Module()))
 
 
 class CellContents:
