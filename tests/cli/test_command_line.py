@@ -323,7 +323,7 @@ def test_every_flag_is_tried_here() -> None:
                 found |= flags(inner, f"{where}{f.name}.")
         return found
 
-    assert flags(run_from_dict({})) == {*FLAGS, *PARSED}
+    assert flags(run_from_dict({"compile": False})) == {*FLAGS, *PARSED}
 
 
 @pytest.mark.trains
