@@ -19,11 +19,12 @@ from own_networks import Critic, Dropped, GaussianActor, Noisy, SamplingAgent, S
 import slipstream as ss
 from slipstream.algos import a3c, ppo
 from slipstream.assembly.compilation import find_start_of_compiled_acting, find_start_of_compiled_loss
+from slipstream.config.files import run_from_dict
 from slipstream.nets.graphs import cache, function
 from slipstream.nets.graphs.acting import GraphActing
 from slipstream.nets.graphs.python_state import PythonState
 from slipstream.nets.graphs.source import InputShape, Source
-from slipstream.planning.gradient_options import refuse_gradient_option
+from slipstream.planning.completion import complete_run
 from slipstream.varying import Untraceable
 from slipstream.workers.updates.graphs import GraphGradient
 
@@ -265,7 +266,9 @@ def test_only_a_run_that_repays_it_is_compiled() -> None:
     assert 1_000_000 < find_start_of_compiled_loss(replace(long, target_return=475.0)) < long.total_steps
 
 
-def test_a_learner_without_gradients_takes_a_configuration_that_forbids_compiling() -> None:
-    refuse_gradient_option("compile", False, "cmaes")
-    with pytest.raises(ss.ConfigError, match="compile: True is for algorithms with gradients"):
-        refuse_gradient_option("compile", True, "cmaes")
+@pytest.mark.parametrize("algorithm", ["cmaes", "lqr", "mbpg"])
+def test_a_learner_without_a_loss_takes_a_configuration_that_forbids_compiling(algorithm: str) -> None:
+    options = {"env": "Pendulum-v1", "algorithm": algorithm}
+    assert complete_run(run_from_dict(options | {"compile": False})).compile is False
+    with pytest.raises(ss.ConfigError, match="compile: True"):
+        complete_run(run_from_dict(options | {"compile": True}))

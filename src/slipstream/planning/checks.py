@@ -45,6 +45,8 @@ def check_run(run: Run, explicit: frozenset[str] = frozenset()) -> None:
     if run.workers in (0, "auto"):  # their number is still open, so the fewest must do
         run = replace(run, workers=max(1, run.rule.quorum))
     chosen = [setting for setting in settings if setting.value != setting.default or setting.name in explicit]
+    # Every learner can refrain from compiling, and stored runs and the trials of a race say so.
+    chosen = [setting for setting in chosen if (setting.name, setting.value) != ("compile", False)]
     for setting in chosen:
         _check_needs(setting, run)
     _check_update(run)

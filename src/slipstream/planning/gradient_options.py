@@ -39,5 +39,5 @@ def _needs_gradients(name: str, value: object, prefixes: tuple[str, ...]) -> boo
 
 def refuse_gradient_option(name: str, value: object, algorithm: str) -> None:
     """Raise ConfigError if a changed option is one of them."""
-    if _needs_gradients(name, value, ONLY_FOR_GRADIENTS) or (name == "device" and value != "auto"):
+    if name.startswith(ONLY_FOR_GRADIENTS) or (name == "device" and value != "auto"):
         raise ConfigError(f"{name}: {value} is for algorithms with gradients, not for {algorithm!r}")
