@@ -11,7 +11,6 @@ from collections.abc import Callable
 from typing import Literal
 
 from slipstream.twins import compiled_twin
-from slipstream.varying import Varying
 
 Shape = tuple[float, ...] | Literal["constant", "linear", "cosine"]
 """A tuple holds factors at evenly spaced steps from 0 to the horizon, between which the value is interpolated."""
@@ -30,8 +29,8 @@ def scheduled(initial: float, shape: Shape, steps: int, horizon: int) -> float:
     """
     if shape == "constant":
         return initial
-    if isinstance(steps, Varying):  # in a loss that is being recorded
-        return steps.apply(lambda now: scheduled(initial, shape, now, horizon))
+    if hasattr(steps, "recorder"):  # a `Varying`, in a loss that is being recorded
+        return steps.apply(lambda now: scheduled(initial, shape, now, horizon))  # type: ignore[attr-defined, no-any-return]
     left = max(0.0, 1.0 - steps / max(1, horizon))
     if isinstance(shape, tuple):
         at = (1.0 - left) * (len(shape) - 1)

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import inspect
 import math
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from slipstream.assembly import compute_path
 from slipstream.assembly.worker_context import WorkerContext
-from slipstream.config.run import EXTERNAL, Run
+from slipstream.config.run import EXTERNAL, Run, UserObjects
 from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.rollout import Array, Forward
 
@@ -51,6 +53,15 @@ def _find_start(run: Run, saved: float) -> float:
         return math.inf
     first = 0.0 if run.target_return is None else COMPILE_SECONDS / MAX_LOSS / saved
     return first if saved * (run.total_steps - first) >= MIN_RETURN * COMPILE_SECONDS else math.inf
+
+
+def keep_trial_eager(run: Run, objects: UserObjects) -> Run:
+    """Forbid the graphs of a race's trial, whose time slice may end long before its steps have repaid them."""
+    if run.compile is not None or not run.traits.has_loss:
+        return run
+    may_use_torch = run.network or isinstance(compute_path.choose(run, objects), str)
+    would_compile = min(find_start_of_compiled_loss(run), find_start_of_compiled_acting(run)) < math.inf
+    return replace(run, compile=False) if may_use_torch and would_compile else run
 
 
 def describe_compilation(context: WorkerContext, policy: PolicyCopy, precision: str) -> Compilation:

@@ -56,14 +56,20 @@ class CurrentHost:
 class StandIn:
     """Answers each attribute with an input of the graph, or with a value that the graph then assumes."""
 
-    varying: tuple[str, ...] = ("version", "steps", "samples")
-
     def __init__(self, call: Call, recording: Recording) -> None:
         self.host: Any = CurrentHost(call, recording)
         self.device = CPU
         self.td_errors: Tensor | None = None
         self._call = call
         self._recording = recording
+        kinds: dict[object, type] = {Rollout: RolloutTensors, Batch: BatchTensors}
+        self._kind = kinds.get(recording.assume(lambda: type(call.experience)), SequenceTensors)
+        self._varying = ("version", "steps") if self._kind is BatchTensors else ("version", "steps", "samples")
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> type:
+        """For `isinstance`, by which a loss tells transitions from sequences."""
+        return self._kind
 
     def __getattr__(self, name: str) -> object:
         call, recording = self._call, self._recording
@@ -75,7 +81,7 @@ class StandIn:
         if isinstance(value, np.ndarray):
             recording.assume(lambda: _describe_array(read()))
             value = recording.feed(read)
-        elif name in self.varying:
+        elif name in self._varying:
             value = Varying(read, recording)
         elif value is None:
             recording.assume(lambda: read() is None)
@@ -90,10 +96,6 @@ class StandIn:
         """Make the TD errors an output of the graph."""
         self.td_errors = error.detach()
 
-
-class RolloutStandIn(StandIn, RolloutTensors):
-    """See `RolloutTensors`."""
-
     def observations(self) -> Tensor:
         """See `RolloutTensors.observations`."""
         call = self._call
@@ -104,30 +106,14 @@ class RolloutStandIn(StandIn, RolloutTensors):
         """See `RolloutTensors.scan`."""
         return self._recording.call_host(recursion, inputs)
 
-
-class BatchStandIn(StandIn, BatchTensors):
-    """See `BatchTensors`."""
-
-    varying = ("version", "steps")
-
     def sample_normal(self, *shape: int) -> Tensor:
         """See `BatchTensors.sample_normal`."""
         call = self._call
         return self._recording.feed(lambda: call.experience.rng.standard_normal(shape, dtype=np.float32))
 
 
-class SequenceStandIn(StandIn, SequenceTensors):
-    """See `SequenceTensors`."""
-
-
 def _describe_array(array: Array | None) -> object:
     return None if array is None else (array.shape, array.dtype)
-
-
-def make_stand_in(call: Call, recording: Recording) -> StandIn:
-    """Make the stand-in for a rollout or a batch."""
-    kinds: dict[object, type[StandIn]] = {Rollout: RolloutStandIn, Batch: BatchStandIn}
-    return kinds.get(recording.assume(lambda: type(call.experience)), SequenceStandIn)(call, recording)
 
 
 def list_minibatch_arguments(call: Call, recording: Recording) -> dict[str, Argument]:

@@ -246,9 +246,7 @@ def resolve_trial(state: BudgetState, options: Json, cores: int, plan: Plan | No
     plan = decide_precision(own, state.objects, None)
     chosen = options.keys() - state.plan.request.stated.keys()
     origins = plan.origins | dict.fromkeys(chosen, Origin(OptionSource.DERIVED, "for a trial of the time budget"))
-    # A time slice may end long before its steps, so a graph of each trial would not repay its compilation.
-    run = replace(plan.run, time_budget=0.0, compile=bool(plan.run.compile))
-    return replace(plan, run=complete_run(run), origins=origins)
+    return replace(plan, run=complete_run(replace(plan.run, time_budget=0.0)), origins=origins)
 
 
 def list_layout(run: Run) -> Json:

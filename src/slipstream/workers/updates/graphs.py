@@ -12,7 +12,7 @@ import torch
 from torch import Tensor
 
 from slipstream.nets.buffers import list_weights
-from slipstream.nets.graphs.experience import Call, StandIn, list_minibatch_arguments, make_stand_in
+from slipstream.nets.graphs.experience import Call, StandIn, list_minibatch_arguments
 from slipstream.nets.graphs.function import Compilation, Graph, GraphFunction, Results
 from slipstream.nets.graphs.recording import Recording
 from slipstream.nets.graphs.source import Source
@@ -82,7 +82,7 @@ class GraphGradient(GraphFunction):
         call = self.call
         with self._use_copy():
             if not isinstance(call.experience, dict):
-                return recording.record(lambda: self._differentiate(make_stand_in(call, recording), recording), [])
+                return recording.record(lambda: self._differentiate(StandIn(call, recording), recording), [])
             arguments = list_minibatch_arguments(call, recording)
             return recording.record(
                 lambda *tensors: self._differentiate(dict(zip(arguments, tensors, strict=True)), recording),
