@@ -16,7 +16,8 @@ from weeks import Plant, list_weeks
 import slipstream as ss
 from benchmarks.learning.false_wins import PID
 from slipstream.config.files import run_from_dict
-from slipstream.config.scenarios.lists import Scenario, mark_scenario
+from slipstream.config.scenarios.lists import Scenario
+from slipstream.config.scenarios.repeats import find_repeated_scenario, mark_scenarios
 from slipstream.config.user_code.user_objects import UserObjects
 from slipstream.evaluation.seen_data import is_test_seen
 from slipstream.verdict.decide import decide
@@ -188,9 +189,62 @@ def test_the_scenarios_of_init_and_of_its_own_start_are_seen(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("part", ["options", "env_kwargs"])
-def test_the_mark_of_a_scenario_tells_nothing_of_a_secret(part: str) -> None:
+@pytest.mark.parametrize(
+    "give",
+    [
+        lambda secret, week: {"password": secret, "week": week},
+        lambda secret, week: {"password": f"{secret}{week}", "week": week},
+        lambda secret, week: {"login": secret, "file": f"week{week}.csv"},
+        lambda secret, week: {"site": {"login": secret, "file": f"week{week}.csv"}},
+        lambda secret, week: {"source": f"https://me:{secret}@localhost/{week}", "week": week},
+        lambda secret, week: {"file": f"week{week}.csv"} | ({"login": secret} if week % 2 else {}),
+    ],
+)
+def test_the_marks_of_scenarios_tell_nothing_of_a_secret(part: str, give: Any) -> None:
     first, second, other = (
-        mark_scenario(Scenario("a", **{part: {"password": text, "week": week}}))
-        for text, week in [("hunter-22", 1), ("correct horse", 1), ("hunter-22", 2)]
+        mark_scenarios([Scenario(str(week), **{part: give(secret, week)}) for week in weeks])
+        for secret, weeks in [("hunter-22", (1, 2)), ("horse-battery", (1, 2)), ("hunter-22", (3, 4))]
     )
     assert first == second != other
+
+
+@pytest.mark.parametrize("part", ["options", "env_kwargs"])
+@pytest.mark.parametrize(
+    "give",
+    [
+        lambda week: {"file": f"week{week}.csv"},
+        lambda week: {"file": Path(f"week{week}.csv"), "password": "hunter-22"},
+        lambda week: {"start": f"2024-01-{week:02}", "city": "Hamburg" if week % 2 else "Lisbon"},
+        lambda week: {"start": 1_709_251_217 + week},
+        lambda week: {"site": {"login": "hunter-22", "files": ["prices.csv", f"week{week}.csv"]}},
+    ],
+)
+@pytest.mark.parametrize(("weeks", "repeated"), [((7, 3), "1"), ((2, 9), "0"), ((5, 6, 7), "")])
+def test_marks_recognize_a_scenario_by_its_texts_under_any_name(
+    part: str, give: Any, weeks: tuple[int, ...], repeated: str
+) -> None:
+    trained = [Scenario(str(index), **{part: give(week)}) for index, week in enumerate((1, 2, 3, 4))]
+    tested = [Scenario(str(index), **{part: give(week)}) for index, week in enumerate(weeks)]
+    assert find_repeated_scenario(tested, {}, trained) == repeated
+    assert find_repeated_scenario(tested, {}, mark_scenarios(trained)) == repeated
+
+
+class PlantOfFiles(Plant):
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        return super().reset(seed=seed, options={"week": int(Path(options["file"]).stem)})
+
+
+@pytest.mark.trains
+def test_a_policy_file_recognizes_the_data_files_of_its_training(tmp_path: Path) -> None:
+    def list_files(first: int, end: int) -> list[dict[str, Any]]:
+        return [{"options": {"file": f"{week}.csv"}} for week in range(first, end)]
+
+    options = QUICK | {"total_steps": 500, "verdict": False}
+    run = ss.train(PlantOfFiles, scenarios=list_files(0, 4), run=tmp_path / "run", **options)
+    file = ss.load(run).save(tmp_path / "file.safetensors")
+    shutil.rmtree(run.directory)
+    assert b".csv" not in file.read_bytes()
+    renamed = [each | {"name": f"test {index}"} for index, each in enumerate(list_files(3, 12))]
+    tests = [renamed, list_files(4, 13)]
+    outcomes = [ss.evaluate(file, env=PlantOfFiles, scenarios=each, against=stand_still).against for each in tests]
+    assert [each.withheld for each in outcomes] == [SEEN, ""]

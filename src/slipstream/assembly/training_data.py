@@ -12,7 +12,8 @@ from typing import NamedTuple
 from slipstream.config.files import run_from_dict
 from slipstream.config.request import START_FILE
 from slipstream.config.run import Run
-from slipstream.config.scenarios.lists import MarkedScenario, Scenario, list_played_scenarios, mark_scenario
+from slipstream.config.scenarios.lists import Scenario, list_played_scenarios
+from slipstream.config.scenarios.repeats import MarkedScenario, mark_scenarios
 from slipstream.config.user_code import arguments
 from slipstream.config.user_code.user_objects import UserObjects
 from slipstream.config.values import Json
@@ -66,17 +67,29 @@ def _find_run(place: Place) -> Path | None:
     return next((each for each in nearby if os.path.exists(each / segments_file.FILE)), None)
 
 
-def list_marked_scenarios(file: policy_file.PolicyFile | None) -> list[Scenario]:
+def list_marked_scenarios(file: policy_file.PolicyFile | None) -> list[MarkedScenario]:
     """List those that a policy file remembers."""
-    return [MarkedScenario("", seed, mark=mark) for mark, seed in file.scenario_marks] if file else []
+    marks = file.scenario_marks if file else []
+    return [MarkedScenario("", seed, mark=mark, labels=labels) for mark, seed, labels in marks]
 
 
 def list_former_scenarios(run: Run, objects: UserObjects, directory: Path | None = None) -> list[Scenario]:
     """List those on which the policy of `init` has trained, and the earlier segments of the run in `directory`."""
-    found: list[Scenario] = []
-    for training in list_trainings([directory, run.init], objects):
-        with suppress(ConfigError):  # the file of a long list is gone
-            found += list_played_scenarios(*training, "train")
+    trainings = list_trainings([directory, run.init], objects)
+    played = [each for training in trainings for each in _list_training_scenarios(training)]
+    return [*played, *_read_marks_of_starts(run, directory)]
+
+
+def _list_training_scenarios(training: Training) -> list[Scenario]:
+    try:
+        return list_played_scenarios(*training, "train")
+    except ConfigError:  # the file of a long list is gone
+        return []
+
+
+def _read_marks_of_starts(run: Run, directory: Path | None) -> list[MarkedScenario]:
+    """Read the scenarios of the policy files from which a run or its ancestors have started."""
+    found: list[MarkedScenario] = []
     starts = [run.init] if _find_run(run.init) is None else []
     for ancestor, configs in _read_ancestors([directory, run.init]).items():
         if detached := [each["init"] for each in configs if each.get("init") and _find_run(each["init"]) is None]:
@@ -90,9 +103,10 @@ def list_former_scenarios(run: Run, objects: UserObjects, directory: Path | None
 
 def mark_training_scenarios(
     run: Run, objects: UserObjects, place: Place, file: policy_file.PolicyFile | None
-) -> list[tuple[str, int | None]]:
+) -> list[tuple[str, int | None, tuple[str, ...]]]:
     """Return `PolicyFile.scenario_marks` for the policy that was loaded from a `place`, which may be a `file`."""
-    seen = [*list_former_scenarios(run, objects, _find_run(place)), *list_marked_scenarios(file)]
-    with suppress(ConfigError):  # the file of a long list is gone
-        seen += list_played_scenarios(run, objects, "train")
-    return list(dict.fromkeys((mark_scenario(each), each.seed) for each in seen))
+    directory = _find_run(place)
+    marked = [*_read_marks_of_starts(run, directory), *list_marked_scenarios(file)]
+    for training in [*list_trainings([directory, run.init], objects), Training(run, objects)]:
+        marked += mark_scenarios(_list_training_scenarios(training))
+    return list(dict.fromkeys((each.mark, each.seed, each.labels) for each in marked))

@@ -12,13 +12,12 @@ from slipstream.config.files import write_file
 from slipstream.config.run import Run
 from slipstream.config.scenarios.lists import (
     Scenario,
-    find_leaked_scenario,
-    find_repeated_scenario,
     find_split,
     identify_scenario,
     list_played_scenarios,
     list_scenarios,
 )
+from slipstream.config.scenarios.repeats import find_leaked_scenario, find_repeated_scenario
 from slipstream.config.user_code.user_objects import UserObjects
 from slipstream.config.values import Json
 from slipstream.envs.description import Description

@@ -6,7 +6,7 @@ import json
 import os
 import pickle
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from hashlib import blake2b
 from pathlib import Path
@@ -14,7 +14,7 @@ from typing import Literal
 
 import numpy as np
 
-from slipstream.config.protection.private_values import hide_arguments, is_private
+from slipstream.config.protection.private_values import hide_arguments
 from slipstream.config.run import Run
 from slipstream.config.scenarios.files import read_scenario_file
 from slipstream.config.scenarios.frames import read_frame
@@ -41,13 +41,6 @@ class Scenario:
     seed: int | None = None
     options: Json = field(default_factory=dict)
     env_kwargs: Json = field(default_factory=dict)
-
-
-@dataclass(frozen=True)
-class MarkedScenario(Scenario):
-    """A scenario of which a policy file has only the seed and the `mark`; see `mark_scenario`."""
-
-    mark: str = ""
 
 
 def choose_scenario(scenarios: Sequence[Scenario], seed: int) -> tuple[Scenario, int]:
@@ -153,16 +146,6 @@ def identify_scenario(scenario: Scenario, env_kwargs: Json | None = None) -> str
     return identify_value([sorted((str(key), identify_value(value)) for key, value in each.items()) for each in parts])
 
 
-def mark_scenario(scenario: Scenario, env_kwargs: Json | None = None) -> str:
-    """Return a checksum that may be shared. Its name stands for values that may be secret, and could be guessed."""
-    if isinstance(scenario, MarkedScenario):
-        return scenario.mark
-    kwargs = (env_kwargs or {}) | scenario.env_kwargs
-    name = scenario.name if is_private(scenario.options) or is_private(kwargs) else ""
-    public = Scenario("", None, hide_arguments(scenario.options), hide_arguments(kwargs))
-    return identify_value([name, identify_scenario(public)])
-
-
 def identify_value(value: object) -> str:
     """Return a checksum that equal arguments share."""
     if isinstance(value, np.integer | np.floating):
@@ -222,39 +205,3 @@ def list_played_scenarios(run: Run, objects: UserObjects, split: Split) -> list[
     if split not in run.scenarios:
         return []
     return [replace(each, env_kwargs=run.env_kwargs | each.env_kwargs) for each in list_scenarios(run, objects, split)]
-
-
-def find_repeated_scenario(tested: Sequence[Scenario], env_kwargs: Json, seen: Sequence[Scenario]) -> str:
-    """Name one of the `tested`, above `env_kwargs`, that is among the `seen`. They count as in `number_units`."""
-    marked = [each for each in seen if isinstance(each, MarkedScenario)]
-    whole = [each for each in seen if not isinstance(each, MarkedScenario)]
-    name = _find_repeated(tested, env_kwargs, whole, identify_scenario)
-    return name or (_find_repeated(tested, env_kwargs, marked, mark_scenario) if marked else "")
-
-
-def _find_repeated(
-    tested: Sequence[Scenario], env_kwargs: Json, seen: Sequence[Scenario], identify: Callable[[Scenario, Json], str]
-) -> str:
-    known = {(identify(each, {}), each.seed) for each in seen}
-    checksums = {checksum for checksum, _ in known}
-    does_seed_choose = len(set(map(identify_scenario, tested))) == 1
-    for each in tested:
-        checksum = identify(each, env_kwargs)
-        if not (each.options or each.env_kwargs):
-            is_repeated = each.seed is not None and (checksum, each.seed) in known
-        elif does_seed_choose:
-            is_repeated = (checksum, each.seed) in known
-        else:
-            is_repeated = checksum in checksums
-        if is_repeated:
-            return each.name
-    return ""
-
-
-def find_leaked_scenario(run: Run, objects: UserObjects, earlier: Sequence[Scenario] = ()) -> str:
-    """Name a scenario of the list `test` that another list has too, or that an `earlier` segment has played."""
-    if "test" not in run.scenarios:
-        return ""
-    seen = [each for split in SPLITS[:2] for each in list_played_scenarios(run, objects, split)]
-    tested = list_scenarios(run, objects, "test")
-    return find_repeated_scenario(tested, run.env_kwargs | run.evaluate_env_kwargs, [*seen, *earlier])

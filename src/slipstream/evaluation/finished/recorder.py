@@ -13,6 +13,7 @@ from slipstream.config.run import Run
 from slipstream.config.run_options import EXTERNAL
 from slipstream.config.scenarios import lists as scenario_lists
 from slipstream.config.scenarios.lists import Split, list_scenarios, number_units
+from slipstream.config.scenarios.repeats import find_leaked_scenario
 from slipstream.envs import registry
 from slipstream.evaluation import conditions
 from slipstream.evaluation.advice import label_advice
@@ -245,9 +246,7 @@ def _label_test(finished: FinishedRun, scenarios: Scenarios, known: Labels) -> L
         first_position=scenarios.first_position,
         split=scenario_lists.find_split(run, "test"),
         choice_split=scenario_lists.find_split(run, "validation"),
-        leaked_scenario=scenario_lists.find_leaked_scenario(
-            run, objects, list_former_scenarios(run, objects, finished.directory)
-        ),
+        leaked_scenario=find_leaked_scenario(run, objects, list_former_scenarios(run, objects, finished.directory)),
         tunable=list_tunable(run, objects),
         races_gains=run.residual.races_gains,
         actuators=() if finished.env is None or TRAVEL in run.metrics else tuple(name_actuators(finished.env)),

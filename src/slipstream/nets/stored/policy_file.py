@@ -87,7 +87,7 @@ class PolicyFile:
         design: the arrays of the linear model on which a regulator rests, in the copy that a run starts from.
         signature: some outputs of a whole network of the user's, by which another one is refused.
         env_arguments: those of an environment that the user must give again, with placeholders likewise.
-        scenario_marks: a checksum and the seed of each scenario of training, so that no test wins on them.
+        scenario_marks: the mark, seed and labels of each `MarkedScenario` of training, so that no test wins on them.
     """
 
     options: Json
@@ -105,7 +105,7 @@ class PolicyFile:
     design: Arrays = field(default_factory=dict)
     signature: list[float] = field(default_factory=list)
     env_arguments: Json = field(default_factory=dict)
-    scenario_marks: list[tuple[str, int | None]] = field(default_factory=list)
+    scenario_marks: list[tuple[str, int | None, tuple[str, ...]]] = field(default_factory=list)
 
     def write(self, path: Path) -> None:
         """Write it atomically; of existing files, only a policy file is replaced.
@@ -177,7 +177,10 @@ def read(path: Path) -> PolicyFile:
         check_sizes(file.options | {"net": net}, file.description, file.weights)
         file.steps, file.version, file.notes = int(file.steps), int(file.version), file.notes or {}
         file.signature = [float(each) for each in file.signature]
-        file.scenario_marks = [(str(mark), None if seed is None else int(seed)) for mark, seed in file.scenario_marks]
+        file.scenario_marks = [
+            (str(mark), None if seed is None else int(seed), tuple(map(str, labels)))
+            for mark, seed, labels in file.scenario_marks
+        ]
     return file
 
 
