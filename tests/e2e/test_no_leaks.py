@@ -21,6 +21,7 @@ from unittest.mock import MagicMock
 import gymnasium as gym
 import pytest
 import torch
+from export_formats import HAS_TORCHSCRIPT
 from IPython.lib.pretty import pretty
 from stored_data import DATA
 
@@ -249,3 +250,36 @@ def test_a_device_gives_its_own_secrets_and_keeps_them() -> None:
     for own, words in (("", "give who as env-kwargs"), ("{who: open the door}", "^ConnectionError: <private>$")):
         with pytest.raises(ss.RunFailed, match=words):
             client._hide_errors(fail)(message, SimpleNamespace(node_config={"env-kwargs": own}, node_id=0))
+
+
+NETWORK_SOURCE = """
+import torch
+
+
+class Network(torch.nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.head = torch.nn.Linear(4, 3)
+
+    def forward(self, x):
+        y = self.head(torch.sin(x))  # swordfish
+        return y[:, :2], y[:, 2]
+"""
+
+
+@pytest.mark.trains
+def test_an_export_has_no_path_and_no_line_of_the_source(tmp_path: Path) -> None:
+    pytest.importorskip("onnxscript")
+    source = tmp_path / MARKER / "traced_network.py"
+    source.parent.mkdir()
+    source.write_text(NETWORK_SOURCE)
+    run = ss.train("CartPole-v1", network=f"{source}:Network", run=tmp_path / "run", verdict=False, **SHORT)
+    files = [("onnx", "a.onnx", {}), ("onnx", "b.onnx", {"opset": 17}), ("torch.export", "a.pt2", {})]
+    for kind, name, options in files + [("torchscript", "a.pt", {})] * HAS_TORCHSCRIPT:
+        ss.export(run, kind, out=tmp_path / name, **options)
+        content = (tmp_path / name).read_bytes()
+        if kind != "onnx":
+            with zipfile.ZipFile(tmp_path / name) as archive:
+                content = b"".join(map(archive.read, archive.namelist()))
+        for private in (MARKER, str(Path(ss.__file__).parent), str(Path(torch.__file__).parent)):
+            assert private.encode() not in content, name

@@ -9,6 +9,7 @@ import json
 import logging
 import re
 import warnings
+import zipfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, redirect_stderr, suppress
 from dataclasses import dataclass
@@ -116,7 +117,11 @@ def _make_example_inputs(standalone: Standalone) -> tuple[Tensor, ...]:
 def _export_graph(standalone: Standalone) -> Any:
     """The policy as a graph, for any number of rows."""
     provided, rows = _make_example_inputs(standalone), torch.export.Dim("batch")
-    return torch.export.export(standalone, provided, dynamic_shapes={"arrays": tuple({0: rows} for _ in provided)})
+    program = torch.export.export(standalone, provided, dynamic_shapes={"arrays": tuple({0: rows} for _ in provided)})
+    for module in program.graph_module.modules():
+        for node in module.graph.nodes if isinstance(module, torch.fx.GraphModule) else ():
+            node.meta.pop("stack_trace", None)  # it quotes the user's paths and source
+    return program
 
 
 def _has_graph(standalone: Standalone) -> bool:
@@ -161,6 +166,8 @@ def _write_onnx(standalone: Standalone, path: Path, about: Json) -> None:
         if opset and made.model.opset_imports[""] != opset:  # the exporter only logs a failed conversion
             written = made.model.opset_imports[""]
             raise ConfigError(f"opset: torch {torch.__version__} writes this network with opset {written}, not {opset}")
+        for node in made.model.graph.all_nodes():
+            node.metadata_props.clear()  # the exporter traces the graph again, and notes its own paths
         made.model.metadata_props.update(metadata)
         made.save(path, external_data=False)
 
@@ -214,7 +221,12 @@ def _write_script(standalone: Standalone, path: Path, about: Json) -> None:
     jit: Any = torch.jit  # without types
     with _silence_warnings(), torch.no_grad():
         traced = jit.trace(standalone, _make_example_inputs(standalone), check_trace=False)
-        jit.save(traced, str(path), _extra_files={"metadata.json": json.dumps(about)})
+        saved = io.BytesIO()
+        jit.save(traced, saved, _extra_files={"metadata.json": json.dumps(about)})
+    with zipfile.ZipFile(saved) as whole, zipfile.ZipFile(path, "w") as archive:
+        for entry in whole.infolist():
+            if not entry.filename.endswith(".debug_pkl"):  # it quotes the user's paths and source
+                archive.writestr(entry, whole.read(entry))
 
 
 def _make_module_reader(
