@@ -39,7 +39,7 @@ import slipstream as ss
 from slipstream.config.protection.private_values import hide_arguments
 
 pytestmark = pytest.mark.guarantee
-COUNTS = [15, 9, 8, 3, 3, 2, 1, 3, 8, 14]  # of each release
+COUNTS = [15, 9, 8, 3, 3, 2, 1, 3, 8, 14, 10]  # of each release
 TOLERANCE = 1e-4  # the last digits depend on the CPU and the libraries
 SIMULATED = [name for name in FOLDERS if Path(name).name.startswith(("sumo", "gymnax", "smax", "hanabi"))]
 # An episode in JAX follows from its seed otherwise since 0.10, and these begin at random.
@@ -131,7 +131,8 @@ def test_a_stored_export_runs_as_the_manual_says(name: str, tmp_path: Path) -> N
     copy = tmp_path / f"policy{file.suffix}"  # as the C header was named
     copy.write_bytes(file.read_bytes())
     act = open_export(copy, format, ss.load(run))()
-    assert_close(np.array([act(observation, None) for observation in then["observations"]]), then["actions"], name)
+    actions = [act(observation, None) for observation in then["observations"]]
+    assert_close(np.reshape(actions, then["actions"].shape), then["actions"], name)
 
 
 @pytest.mark.heavy

@@ -31,9 +31,15 @@ from slipstream.tools.report.write import report
 
 QUICK = {"backend": "thread", "verdict": False, "show": "none"}
 RECORDED = [name for name in RUNS if (DATA / name / "schedule.bin").exists()]
-OLD_RECORDINGS = [name for name in RECORDED if get_release(name) != "runs-0.10"]
-BY_TORCH = ["runs-0.10/cartpole-copied-ppo", "runs-0.10/cartpole-own-gru"]
-BY_NUMPY = ["runs-0.10/cartpole-replays"]  # its importance weights have other bits with AVX-512 than with AVX2
+OLD_RECORDINGS = [name for name in RECORDED if get_release(name) not in ("runs-0.10", "runs-0.11")]
+BY_TORCH = ["runs-0.10/cartpole-copied-ppo", "runs-0.10/cartpole-own-gru", "runs-0.11/cartpole-attention"]
+BY_NUMPY = [  # functions such as its exponential have other bits with AVX-512 than with AVX2
+    "runs-0.10/cartpole-replays",
+    "runs-0.11/heater-tuned",
+    "runs-0.11/market-limits",
+    "runs-0.11/pendulum-sac",
+    "runs-0.11/trend-choice",
+]
 KERNEL_RECORDINGS = [name for name in RECORDED if name not in OLD_RECORDINGS + BY_TORCH + BY_NUMPY]
 MULTI_AGENT = ("tag", "duel", "sumo", "smax", "hanabi")
 IN_CI = [  # each learner, each release and each case that a migration treats; the other runs are slow
@@ -64,6 +70,8 @@ IN_CI = [  # each learner, each release and each case that a migration treats; t
     "runs-0.10/cartpole-copied-ppo",
     "runs-0.10/cartpole-own-gru",
     "runs-0.10/taxi-masks",
+    "runs-0.11/market-limits",
+    "runs-0.11/trend-choice",
 ]
 SMALL_BUFFER = {"start": 200, "batch": 16, "capacity": 1000}
 COPIED_ALGORITHMS = {
@@ -105,7 +113,8 @@ def test_opening_changes_no_byte(name: str, tmp_path: Path) -> None:
     scenario = locate_scenario(run)
     before = hash_files(run)
     policy = ss.load(run)
-    assert ss.evaluate(run, episodes=1, max_episode_steps=30, **scenario).steps == policy.steps
+    episodes = None if policy.run.scenarios else 1  # a list is played whole
+    assert ss.evaluate(run, episodes=episodes, max_episode_steps=30, **scenario).steps == policy.steps
     assert run.name in report([run], tmp_path / "report.html").read_text()
     if not run.name.startswith(MULTI_AGENT) and not policy.is_controller_alone:
         is_plain = not (policy.state_size or "her" in run.name or "image" in run.name)
@@ -150,7 +159,7 @@ def test_ci_resumes_a_run_of_each_release() -> None:
 @pytest.mark.guarantee
 @pytest.mark.skipif(get_library() is None, reason="only the kernels give the same bits on every CPU")
 @pytest.mark.parametrize("name", KERNEL_RECORDINGS)
-def test_a_recording_of_the_kernels_of_0_10_replays_bit_for_bit(name: str, tmp_path: Path) -> None:
+def test_a_recording_of_the_kernels_since_0_10_replays_bit_for_bit(name: str, tmp_path: Path) -> None:
     require_environment(name)
     require_same_simulator(name)
     run = copy_stored(name, tmp_path)

@@ -1,4 +1,4 @@
-"""Searches, comparisons, populations and opponent pools of the first release that had them, and of 0.10, go on."""
+"""Searches, comparisons, populations and opponent pools go on, from the first release that had them."""
 
 from __future__ import annotations
 
@@ -18,11 +18,13 @@ QUICK = {"backend": "thread", "verdict": False, "show": "none"}
 SEARCHES = {  # the arguments that began each
     "runs-format-2": ["--total-steps", 400, "--", "--net.hidden", 8, "--copies", 2],
     "runs-0.10": ["--total-steps", 2000],
+    "runs-0.11": ["--total-steps", 400, "--", "--net.hidden", 8, "--watch.no-tensorboard", "--copies", 2],
 }
 COMPARISONS = {
     "runs-format-1": "--algos a2c,a3c --updates lock --target 20 --total-steps 400 --workers 1"
     " -- --net.hidden 8 --copies 2 --watch.no-tensorboard",
     "runs-0.10": "--algos a2c,ppo --total-steps 2000",
+    "runs-0.11": "--algos a2c,ppo --total-steps 400 --workers 1 -- --net.hidden 8 --watch.no-tensorboard",
 }
 
 
@@ -80,7 +82,7 @@ def test_a_comparison_keeps_its_runs_and_their_figures(release: str, tmp_path: P
 
 
 @pytest.mark.trains
-@pytest.mark.parametrize("release", ["runs-format-2", "runs-0.10"])
+@pytest.mark.parametrize("release", ["runs-format-2", "runs-0.10", "runs-0.11"])
 def test_a_population_reports_and_resumes_with_its_lineage(release: str, tmp_path: Path) -> None:
     run = copy_stored(f"{release}/tools/population", tmp_path)
     then = read_json(run / "population.json")

@@ -8,11 +8,13 @@ from pathlib import Path
 import pytest
 from step_clock import TrainingClock
 from stored_data import DATA, FOLDERS, copy_stored
+from stored_envs import Market
 
 import slipstream as ss
 from slipstream.tools.report.write import report
 from slipstream.training.race.event_log import repeat_decisions
 from slipstream.training.race.ledger_file import read_ledger
+from slipstream.verdict.statistics.claims import SEEN
 
 GUARANTEE = pytest.mark.guarantee
 SLOW = pytest.mark.slow  # CI would also run a slow guarantee
@@ -87,6 +89,16 @@ def test_a_stored_run_with_base_keeps_its_delivery(
     assert (before.weights.tobytes() in kept) == (outcome == "won")
 
 
+@pytest.mark.heavy
+@pytest.mark.guarantee
+@pytest.mark.parametrize(("first", "withheld"), [(4, SEEN), (5, "")])
+def test_a_stored_policy_file_knows_its_scenarios_of_training(first: int, withheld: str) -> None:
+    scenarios = [{"options": {"file": f"{week}.csv"}} for week in range(first, first + 9)]
+    file = DATA / "runs-0.11/market-limits.safetensors"
+    played = ss.evaluate(file, env=Market, scenarios=scenarios, against=lambda obs: [0.0])
+    assert played.against.withheld == withheld
+
+
 @pytest.mark.trains
 @pytest.mark.guarantee
 @pytest.mark.quiet
@@ -103,7 +115,7 @@ def test_an_interrupted_time_budget_resumes(tmp_path: Path) -> None:
 @pytest.mark.trains
 @pytest.mark.quiet
 @pytest.mark.guarantee
-@pytest.mark.parametrize("release", ["runs-0.9", "runs-0.10"])
+@pytest.mark.parametrize("release", ["runs-0.9", "runs-0.10", "runs-0.11"])
 def test_an_interrupted_race_with_tuning_resumes_and_repeats_its_decisions(release: str, tmp_path: Path) -> None:
     stored = copy_stored(f"{release}/unfinished/heater", tmp_path)
     before = read_ledger(stored)
@@ -111,7 +123,7 @@ def test_an_interrupted_race_with_tuning_resumes_and_repeats_its_decisions(relea
     result = ss.resume(stored, time_budget=10, show="none")
     trained = [each.name for each in before.trials if each.steps]
     assert [trial["name"] for trial in result.summary["attempts"][: len(trained)]] == trained != []
-    if release == "runs-0.9":  # in that of 0.10, a control experiment may leave no time for a test
+    if release == "runs-0.9":  # in later ones, a control experiment may leave no time for a test
         assert (result.verdict.fresh, result.verdict.outcome) == (True, "won")
     assert result.verdict.tuning is not None
     assert result.summary["time"]["taken"]["earlier calls"] == pytest.approx(before.used, abs=0.01)

@@ -25,6 +25,7 @@ COMMITS = {
     "runs-0.8": "9d0c2f5b",
     "runs-0.9": "f77d5474",
     "runs-0.10": "c87402c8",
+    "runs-0.11": "aa8a6b2c",
 }
 USER_FILES = ("my_ppo.py", "nema.net.xml", "nema.rou.xml")
 MODULES = {  # by the first word of a run's name

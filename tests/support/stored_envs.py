@@ -28,6 +28,48 @@ class Noise(gym.Env):
         return self.observation_space.sample(), float(action[0]), self.time == 10, False, {}
 
 
+class Trend(gym.Env):
+    """A price moves by a hundredth, and the action is paid for naming its last move."""
+
+    observation_space = spaces.Box(0, np.inf, (1,), np.float32)
+    action_space = spaces.Discrete(2)
+
+    def reset(self, *, seed=None, options=None):
+        super().reset(seed=seed)
+        self.price = self.np_random.uniform(1, 100, 1).astype(np.float32)
+        self.time = self.move = 0
+        return self.price, {}
+
+    def step(self, action):
+        reward = float(action == self.move)
+        self.time += 1
+        self.move = int(self.np_random.integers(2))
+        self.price = self.price * np.float32((0.99, 1.01)[self.move])
+        return self.price, reward, False, self.time == 10, {}
+
+
+def expect_a_fall(obs: np.ndarray) -> int:
+    return 0
+
+
+class Market(gym.Env):
+    """The name of a data file sets the price, which is paid for each unit of power."""
+
+    observation_space = spaces.Box(0, 100, (2,), np.float32)
+    action_space = spaces.Box(0, 1, (1,), np.float32)
+
+    def reset(self, *, seed=None, options=None):
+        super().reset(seed=seed)
+        self.price = int((options or {}).get("file", "1.csv").removesuffix(".csv"))
+        self.time = 0
+        return np.float32([0, self.price]), {}
+
+    def step(self, action):
+        self.time += 1
+        power = float(action[0])
+        return np.float32([self.time, self.price]), power * self.price, False, self.time == 10, {"power": power}
+
+
 def make_small_image() -> Noise:
     return Noise(spaces.Box(0, 255, (7, 7, 3), np.uint8))
 

@@ -2,7 +2,7 @@
 
 To store a new release, copy its runs to tests/data, and run this file with the source of that release on the path:
 
-    PYTHONPATH=RELEASE/src:tests/support:. python tests/support/stored_pairs.py tests/data/runs-0.11/NAME ...
+    PYTHONPATH=RELEASE/src:tests/support:. python tests/support/stored_pairs.py tests/data/runs-VERSION/NAME ...
 
 It writes NAME.pairs.npz, with one episode for each policy in the folder NAME, and for NAME.safetensors.
 A key is `POLICY|ENTRY`, where POLICY is a path from the folder that holds NAME. Each array has a row for each step.
