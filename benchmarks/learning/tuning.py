@@ -6,6 +6,7 @@
     python -m benchmarks.learning.tuning --parts trials
     python -m benchmarks.learning.tuning --parts quality  # settings found in --minutes against the zoo's tuned ones
     python -m benchmarks.learning.tuning --parts population  # a learning rate that is a thousandth of a good one
+    python -m benchmarks.learning.tuning --parts equal-time  # a population beside a search of no less CPU time
 
 `trials`: Acrobot-v1 with PPO, 50,000 steps a trial, two at a time, both sides by turns. `quality`: both are trained by
 Slipstream for the same steps on five seeds that the search has not seen.
@@ -165,6 +166,46 @@ def population(seeds: int) -> None:
         print(f"| population {members} | {statistics.median(found):.0f} | {each} |", flush=True)
 
 
+def measure_policy(commands: list[list[str]], place: str) -> tuple[float, float]:
+    """Run commands of which the last trains `r`; return its mean return in fresh episodes, and their CPU seconds."""
+    before = os.times()
+    for command in commands:
+        subprocess.run(
+            [sys.executable, "-m", "slipstream", *command],
+            check=True,
+            cwd=place,
+            stdout=subprocess.DEVNULL,
+            env=os.environ | {"SLIPSTREAM_STANDBY": "0"},  # only the times of child processes are counted
+        )
+    after = os.times()
+    seconds = after.children_user + after.children_system - before.children_user - before.children_system
+    return ss.evaluate(Path(place, "r"), episodes=100).mean, seconds
+
+
+def compare_population_with_search(seeds: int) -> None:
+    """Both get the same steps in all: a search has eight trials, nine runs that check them, and the final training."""
+    steps = 20_000
+    print("| Acrobot-v1, PPO | mean return, median of seeds | each | CPU seconds |\n| --- | --- | --- | --- |")
+    found: dict[str, list[tuple[float, float]]] = {"population": [], "search": []}
+    for seed in range(seeds):
+        task = ["Acrobot-v1", "--algo", "ppo", "--seed", str(seed)]
+        training = ["train", *task, "--no-verdict", "--target-return", "none", "--run", "r"]
+        ways = {
+            "population": [[*training, "--population", "4", "--total-steps", str(18 * steps // 4)]],
+            "search": [
+                ["search", *task, "--trials", "8", "--total-steps", str(steps), "--out", "s"],
+                [*training, "--config", "best.yaml", "--total-steps", str(steps)],
+            ],
+        }
+        for name, commands in ways.items():
+            with tempfile.TemporaryDirectory() as place:
+                found[name].append(measure_policy(commands, place))
+    for name, results in found.items():
+        returns, times = zip(*results, strict=True)
+        each = ", ".join(f"{r:.0f}" for r in returns)
+        print(f"| {name} | {statistics.median(returns):.0f} | {each} | {statistics.median(times):.0f} |", flush=True)
+
+
 def hooks(turns: int) -> None:
     """Steps/s of CartPole with a hook at each update, and with evaluations, beside those without."""
     ways: dict[str, dict[str, Any]] = {
@@ -214,6 +255,8 @@ def main() -> None:
         quality(a.minutes, a.steps, a.seeds)
     if "population" in a.parts:
         population(a.seeds)
+    if "equal-time" in a.parts:
+        compare_population_with_search(a.seeds)
 
 
 if __name__ == "__main__":

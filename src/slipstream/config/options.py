@@ -399,7 +399,7 @@ class Split:
     )
     """Number of parts of a minibatch, whose gradients the learner computes on as many cores."""
     double_buffer: bool = option(False, needs=(HAS_LEARNER, HAS_QUEUE, NO_SCHEDULE))
-    """Select actions for half of an actor's environments while the other half steps (Atari only)."""
+    """Select actions for half of an actor's environments while the other half steps (Atari only; needs idle cores)."""
     inference: Literal["local", "server"] = option(
         "local",
         needs=(
