@@ -6,7 +6,7 @@
     python -m benchmarks.learning.tuning --parts trials
     python -m benchmarks.learning.tuning --parts quality  # settings found in --minutes against the zoo's tuned ones
     python -m benchmarks.learning.tuning --parts population  # a learning rate that is a thousandth of a good one
-    python -m benchmarks.learning.tuning --parts equal-time  # a population beside a search of no less CPU time
+    python -m benchmarks.learning.tuning --parts equal-steps  # a population beside a search of as many steps
 
 `trials`: Acrobot-v1 with PPO, 50,000 steps a trial, two at a time, both sides by turns. `quality`: both are trained by
 Slipstream for the same steps on five seeds that the search has not seen.
@@ -167,25 +167,18 @@ def population(seeds: int) -> None:
 
 
 def measure_policy(commands: list[list[str]], place: str) -> tuple[float, float]:
-    """Run commands of which the last trains `r`; return its mean return in fresh episodes, and their CPU seconds."""
-    before = os.times()
+    """Run commands of which the last trains `r`; return its mean return in fresh episodes, and their seconds."""
+    begun = time.perf_counter()
     for command in commands:
-        subprocess.run(
-            [sys.executable, "-m", "slipstream", *command],
-            check=True,
-            cwd=place,
-            stdout=subprocess.DEVNULL,
-            env=os.environ | {"SLIPSTREAM_STANDBY": "0"},  # only the times of child processes are counted
-        )
-    after = os.times()
-    seconds = after.children_user + after.children_system - before.children_user - before.children_system
+        subprocess.run([sys.executable, "-m", "slipstream", *command], check=True, cwd=place, stdout=subprocess.DEVNULL)
+    seconds = time.perf_counter() - begun
     return ss.evaluate(Path(place, "r"), episodes=100).mean, seconds
 
 
 def compare_population_with_search(seeds: int) -> None:
     """Both get the same steps in all: a search has eight trials, nine runs that check them, and the final training."""
     steps = 20_000
-    print("| Acrobot-v1, PPO | mean return, median of seeds | each | CPU seconds |\n| --- | --- | --- | --- |")
+    print("| Acrobot-v1, PPO | mean return, median of seeds | each | seconds |\n| --- | --- | --- | --- |")
     found: dict[str, list[tuple[float, float]]] = {"population": [], "search": []}
     for seed in range(seeds):
         task = ["Acrobot-v1", "--algo", "ppo", "--seed", str(seed)]
@@ -255,7 +248,7 @@ def main() -> None:
         quality(a.minutes, a.steps, a.seeds)
     if "population" in a.parts:
         population(a.seeds)
-    if "equal-time" in a.parts:
+    if "equal-steps" in a.parts:
         compare_population_with_search(a.seeds)
 
 

@@ -17,7 +17,8 @@ import slipstream as ss
 from benchmarks.learning.false_wins import PID
 from slipstream.config.files import run_from_dict
 from slipstream.config.scenarios.lists import Scenario
-from slipstream.config.scenarios.repeats import find_repeated_scenario, mark_scenarios
+from slipstream.config.scenarios.marks import mark_scenarios
+from slipstream.config.scenarios.repeats import find_repeated_scenario
 from slipstream.config.user_code.user_objects import UserObjects
 from slipstream.evaluation.seen_data import is_test_seen
 from slipstream.verdict.decide import decide
@@ -194,6 +195,8 @@ def test_the_scenarios_of_init_and_of_its_own_start_are_seen(tmp_path: Path) -> 
     [
         lambda secret, week: {"password": secret, "week": week},
         lambda secret, week: {"password": f"{secret}{week}", "week": week},
+        lambda secret, week: {"pw": f"{secret}{week}", "week": week},
+        lambda secret, week: {"source": f"host=here password={secret} table={week}", "week": week},
         lambda secret, week: {"login": secret, "file": f"week{week}.csv"},
         lambda secret, week: {"site": {"login": secret, "file": f"week{week}.csv"}},
         lambda secret, week: {"source": f"https://me:{secret}@localhost/{week}", "week": week},
@@ -215,6 +218,7 @@ def test_the_marks_of_scenarios_tell_nothing_of_a_secret(part: str, give: Any) -
         lambda week: {"file": f"week{week}.csv"},
         lambda week: {"file": Path(f"week{week}.csv"), "password": "hunter-22"},
         lambda week: {"start": f"2024-01-{week:02}", "city": "Hamburg" if week % 2 else "Lisbon"},
+        lambda week: {"file": f"turkey/passengers{week}.csv"},
         lambda week: {"start": 1_709_251_217 + week},
         lambda week: {"site": {"login": "hunter-22", "files": ["prices.csv", f"week{week}.csv"]}},
     ],
@@ -225,8 +229,60 @@ def test_marks_recognize_a_scenario_by_its_texts_under_any_name(
 ) -> None:
     trained = [Scenario(str(index), **{part: give(week)}) for index, week in enumerate((1, 2, 3, 4))]
     tested = [Scenario(str(index), **{part: give(week)}) for index, week in enumerate(weeks)]
-    assert find_repeated_scenario(tested, {}, trained) == repeated
-    assert find_repeated_scenario(tested, {}, mark_scenarios(trained)) == repeated
+    assert find_repeated_scenario(tested, {}, trained, {}) == repeated
+    assert find_repeated_scenario(tested, {}, mark_scenarios(trained), {}) == repeated
+
+
+@pytest.fixture
+def sites(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[Scenario]:
+    """Four scenarios of training, and the files of eight."""
+    monkeypatch.chdir(tmp_path)
+    Path("data").mkdir()
+    for site in range(8):
+        Path(f"data/{site}.csv").write_text(f"load\n{site}\n")
+    return [Scenario(str(site), options={"file": f"data/{site}.csv"}) for site in range(4)]
+
+
+@pytest.mark.parametrize(
+    "spell",
+    [
+        lambda site: {"options": {"file": f"./data/{site}.csv"}},
+        lambda site: {"options": {"file": f"data/../data//{site}.csv"}},
+        lambda site: {"options": {"file": Path(f"data/{site}.csv")}},
+        lambda site: {"options": {"file": str(Path(f"data/{site}.csv").resolve())}},
+        lambda site: {"env_kwargs": {"file": f"data/{site}.csv"}},
+        lambda site: {"options": {"file": f"data/{site}.csv"}, "env_kwargs": {"size": 1}},
+    ],
+)
+def test_another_spelling_is_no_other_scenario(spell: Any, sites: list[Scenario]) -> None:
+    for seen in (sites, mark_scenarios(sites)):
+        for numbers, repeated in [((5, 3), "3"), ((5, 6), "")]:
+            tested = [Scenario(str(site), **spell(site)) for site in numbers]
+            assert find_repeated_scenario(tested, {}, seen, {"size": 1.0}) == repeated
+        assert not find_repeated_scenario(sites, {"size": 2}, seen, {"size": 1.0})
+
+
+def test_marks_recognize_files_that_have_moved_and_a_missing_password(sites: list[Scenario]) -> None:
+    marked = mark_scenarios([replace(each, env_kwargs={"password": "hunter-22"}) for each in sites])
+    Path("data").rename("moved")
+    for folder in ("data", "moved"):
+        tested = [Scenario(str(site), options={"file": f"{folder}/{site}.csv"}) for site in (5, 3)]
+        assert find_repeated_scenario(tested, {}, marked, {}) == "3"
+
+
+def test_equal_files_in_other_folders_may_name_other_data(sites: list[Scenario]) -> None:
+    for file in Path("data").iterdir():
+        file.write_text("routes: beside this file")
+    tested = [Scenario(str(site), options={"file": f"data/{site}.csv"}) for site in (5, 6)]
+    assert not find_repeated_scenario(tested, {}, [*sites, *mark_scenarios(sites)], {})
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("env", [Plant, "weeks:Plant"])
+def test_a_default_that_the_test_writes_out_makes_no_new_scenario(env: Any, tmp_path: Path) -> None:
+    lists = {"train": WEEKS, "test": [each | {"env_kwargs": {"size": 1}} for each in WEEKS]}
+    with pytest.raises(ss.ConfigError, match=r"scenarios.test: 'week 0' is also"):
+        ss.train(env, scenarios=lists, run=tmp_path / "run", show="none")
 
 
 class PlantOfFiles(Plant):

@@ -13,7 +13,7 @@ from slipstream.config.files import run_from_dict
 from slipstream.config.request import START_FILE
 from slipstream.config.run import Run
 from slipstream.config.scenarios.lists import Scenario, list_played_scenarios
-from slipstream.config.scenarios.repeats import MarkedScenario, mark_scenarios
+from slipstream.config.scenarios.marks import MarkedScenario, mark_scenarios
 from slipstream.config.user_code import arguments
 from slipstream.config.user_code.user_objects import UserObjects
 from slipstream.config.values import Json

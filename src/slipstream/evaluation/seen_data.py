@@ -11,19 +11,22 @@ from slipstream.assembly.training_data import Training, list_former_scenarios, l
 from slipstream.config.files import write_file
 from slipstream.config.run import Run
 from slipstream.config.scenarios.lists import (
+    SPLITS,
     Scenario,
     find_split,
-    identify_scenario,
     list_played_scenarios,
     list_scenarios,
 )
-from slipstream.config.scenarios.repeats import find_leaked_scenario, find_repeated_scenario
+from slipstream.config.scenarios.repeats import find_repeated_scenario, identify_data
 from slipstream.config.user_code.user_objects import UserObjects
 from slipstream.config.values import Json
+from slipstream.envs import registry
 from slipstream.envs.description import Description
 from slipstream.envs.plant_scales import list_measured_paths
+from slipstream.envs.signatures import find_parameters
 from slipstream.errors import ConfigError
 from slipstream.evaluation.finished.finished_run import FinishedRun
+from slipstream.nets.stored import policy_file
 from slipstream.policies.policy import Policy
 from slipstream.store.delivery import read_decision
 from slipstream.verdict.decision import Decision
@@ -47,44 +50,71 @@ def is_fixed_task(run: Run, directory: Path | None) -> bool:
     return run.fixed_task or (directory is not None and (directory / DECLARATION_FILE).exists())
 
 
+def _read_defaults(run: Run, objects: UserObjects) -> Json:
+    """Read those of the environment's constructor, as a scenario that writes one out is no other scenario."""
+    env = objects.env or run.env
+    with suppress(Exception):  # making the environment explains why it cannot be imported
+        if registry.find_family(env).name in ("python", "gymnasium"):
+            parameters = find_parameters(registry.find_factory(env)) or {}
+            return {name: each.default for name, each in parameters.items() if each.default is not each.empty}
+    return {}
+
+
+def find_leaked_scenario(run: Run, objects: UserObjects, directory: Path | None = None) -> str:
+    """Name a scenario of the list `test` that another list has too, or that an earlier training has played."""
+    if "test" not in run.scenarios:
+        return ""
+    seen = [each for split in SPLITS[:2] for each in list_played_scenarios(run, objects, split)]
+    seen += list_former_scenarios(run, objects, directory)
+    tested = list_scenarios(run, objects, "test")
+    return find_repeated_scenario(tested, run.env_kwargs | run.evaluate_env_kwargs, seen, _read_defaults(run, objects))
+
+
 def refuse_seen_test(run: Run, objects: UserObjects, directory: Path | None = None) -> None:
     """Raise ConfigError if the list `test` repeats another list, or the earlier training of the run in `directory`."""
     if "test" not in run.scenarios or is_fixed_task(run, directory):
         return
-    if name := find_leaked_scenario(run, objects, list_former_scenarios(run, objects, directory)):
+    if name := find_leaked_scenario(run, objects, directory):
         others = "training, of validation or of the run of init" if run.init else "training or validation"
-        raise ConfigError(
+        text = (
             f"scenarios.test: {name!r} is also a scenario of {others}, so a policy could win by heart; "
             "give the test scenarios of its own, or `--fixed-task` (fixed_task=True) if these are the whole task"
         )
+        if run.init.endswith(policy_file.SUFFIX):
+            text += (
+                ". A policy file cannot compare a credential, a URL, or a text that all its scenarios share; "
+                "if only that differs, give init the run's directory"
+            )
+        raise ConfigError(text)
 
 
 def is_test_seen(run: Run, objects: UserObjects, directory: Path | None = None) -> bool:
     """Tell whether the list that the verdict plays, whatever its name, has a scenario of training."""
-    earlier = list_former_scenarios(run, objects, directory)
     if "test" in run.scenarios:
-        return bool(find_leaked_scenario(run, objects, earlier))
-    seen = [*list_played_scenarios(run, objects, "train"), *earlier]
-    return _repeats(list_scenarios(run, objects, "test"), run.env_kwargs | run.evaluate_env_kwargs, seen)
+        return bool(find_leaked_scenario(run, objects, directory))
+    seen = [*list_played_scenarios(run, objects, "train"), *list_former_scenarios(run, objects, directory)]
+    tested = list_scenarios(run, objects, "test")
+    return _repeats(tested, run.env_kwargs | run.evaluate_env_kwargs, seen, _read_defaults(run, objects))
 
 
-def _repeats(tested: Sequence[Scenario], env_kwargs: Json, seen: Sequence[Scenario]) -> bool:
+def _repeats(tested: Sequence[Scenario], env_kwargs: Json, seen: Sequence[Scenario], defaults: Json) -> bool:
     """A single scenario without a seed gives new episodes, as an environment without a list does."""
-    if len(set(map(identify_scenario, tested))) == 1 and all(each.seed is None for each in tested):
+    is_single = len({identify_data(each, env_kwargs, defaults) for each in tested}) == 1
+    if is_single and all(each.seed is None for each in tested):
         return False
-    return bool(find_repeated_scenario(tested, env_kwargs, seen))
+    return bool(find_repeated_scenario(tested, env_kwargs, seen, defaults))
 
 
 def _is_training_data(
-    tested: Sequence[Scenario], env_kwargs: Json, run: Run, objects: UserObjects, directory: Path | None
+    tested: Sequence[Scenario], env_kwargs: Json, own: Training, directory: Path | None, defaults: Json
 ) -> bool:
-    """Tell whether only their seeds set the `tested` scenarios apart from those on which a `run` has trained."""
+    """Tell whether only their seeds set the `tested` scenarios apart from those on which a policy has trained."""
     trained = set()
-    for training in [Training(run, objects), *list_trainings([directory, run.init], objects)]:
+    for training in [own, *list_trainings([directory, own.run.init], own.objects)]:
         with suppress(ConfigError):
             played = list_played_scenarios(*training, "train") or [PLAIN]
-            trained |= {identify_scenario(each, training.run.env_kwargs) for each in played}
-    return all(identify_scenario(each, env_kwargs) in trained for each in tested or [PLAIN])
+            trained |= {identify_data(each, training.run.env_kwargs, defaults) for each in played}
+    return all(identify_data(each, env_kwargs, defaults) in trained for each in tested or [PLAIN])
 
 
 def _is_tabular(env: Description | None) -> bool:
@@ -101,11 +131,12 @@ def mark_test(checks: Checks, finished: FinishedRun) -> Checks:
         is_seen |= not run.evaluate_env_kwargs  # the best of many candidates was chosen on that list
     tested = list_scenarios(run, objects, "test")
     env_kwargs = run.env_kwargs | run.evaluate_env_kwargs
+    defaults = _read_defaults(run, objects)
     return replace(
         checks,
         is_seen=is_seen,
         is_fixed_task=is_fixed_task(run, finished.directory),
-        is_training_data=_is_training_data(tested, env_kwargs, run, objects, finished.directory),
+        is_training_data=_is_training_data(tested, env_kwargs, Training(run, objects), finished.directory, defaults),
         is_tabular=_is_tabular(finished.env),
     )
 
@@ -119,8 +150,9 @@ def mark_evaluation(checks: Checks, policy: Policy | None, run: Run, objects: Us
     with suppress(ConfigError):  # the file of a long list is gone
         seen += list_played_scenarios(policy.run, policy.objects, "train")
     tested = list_scenarios(run, objects)
-    is_seen = _repeats(tested, run.env_kwargs, seen)
-    is_training_data = _is_training_data(tested, run.env_kwargs, policy.run, policy.objects, home)
+    defaults = _read_defaults(run, objects)
+    is_seen = _repeats(tested, run.env_kwargs, seen, defaults)
+    is_training_data = _is_training_data(tested, run.env_kwargs, Training(policy.run, policy.objects), home, defaults)
     if is_training_data and run.robust and home is not None:  # only the verdict has played the unchanged plant
         is_seen |= (read_decision(home) or Decision()).findings.lacks_new_data
     return replace(

@@ -7,13 +7,11 @@ from dataclasses import replace
 from importlib.util import find_spec
 from pathlib import Path
 
-from slipstream.assembly.training_data import list_former_scenarios
 from slipstream.config.metrics import list_metrics, read_yardstick
 from slipstream.config.run import Run
 from slipstream.config.run_options import EXTERNAL
 from slipstream.config.scenarios import lists as scenario_lists
 from slipstream.config.scenarios.lists import Split, list_scenarios, number_units
-from slipstream.config.scenarios.repeats import find_leaked_scenario
 from slipstream.envs import registry
 from slipstream.evaluation import conditions
 from slipstream.evaluation.advice import label_advice
@@ -25,7 +23,7 @@ from slipstream.evaluation.players import plain
 from slipstream.evaluation.players.corrections import summarize_corrections
 from slipstream.evaluation.players.tuned_values import add_values, list_tunable
 from slipstream.evaluation.protocol.scenarios import Scenarios
-from slipstream.evaluation.seen_data import mark_test
+from slipstream.evaluation.seen_data import find_leaked_scenario, mark_test
 from slipstream.planning.advice import accepts_options
 from slipstream.planning.learner_kind import find_learner
 from slipstream.policies.environments import exists_once
@@ -246,7 +244,7 @@ def _label_test(finished: FinishedRun, scenarios: Scenarios, known: Labels) -> L
         first_position=scenarios.first_position,
         split=scenario_lists.find_split(run, "test"),
         choice_split=scenario_lists.find_split(run, "validation"),
-        leaked_scenario=find_leaked_scenario(run, objects, list_former_scenarios(run, objects, finished.directory)),
+        leaked_scenario=find_leaked_scenario(run, objects, finished.directory),
         tunable=list_tunable(run, objects),
         races_gains=run.residual.races_gains,
         actuators=() if finished.env is None or TRAVEL in run.metrics else tuple(name_actuators(finished.env)),
