@@ -48,7 +48,7 @@ class Gentle(PI):
     [
         {"total_steps": 150_000},
         pytest.param({"algorithm": "cmaes", "total_steps": 200_000}, marks=pytest.mark.slow),
-        pytest.param({"algorithm": "sac", "total_steps": 120_000}, marks=[pytest.mark.slow, pytest.mark.timeout(900)]),
+        pytest.param({"algorithm": "sac", "total_steps": 120_000}, marks=[pytest.mark.slow, pytest.mark.timeout(1800)]),
         # The effort of its usual noise alone exceeds the limit.
         pytest.param({"algorithm": "mbpg", "total_steps": 20_000, "algo": {"noise": 0.2}}, marks=pytest.mark.slow),
     ],

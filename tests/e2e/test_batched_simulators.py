@@ -69,7 +69,7 @@ def test_a_tuning_plays_its_generations_as_one_batch(tmp_path: Path) -> None:
         {"against": PI, "algorithm": "lqr", "total_steps": 3_000},
         pytest.param({"against": PI, "algorithm": "mbpg", "total_steps": 8_000}, marks=pytest.mark.slow),
         pytest.param({"against": PI, "algorithm": "sac", "total_steps": 20_000}, marks=pytest.mark.slow),
-        pytest.param({"base": PI, "time_budget": 20}, marks=pytest.mark.slow),
+        pytest.param({"base": PI, "time_budget": 20}, marks=[pytest.mark.slow, pytest.mark.quiet]),
     ],
     ids=["correction", "input", "cmaes", "lqr", "mbpg", "sac", "budget"],
 )

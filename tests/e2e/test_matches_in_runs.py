@@ -151,6 +151,7 @@ def test_a_search_ranks_by_matches(
 
 
 @pytest.mark.slow
+@pytest.mark.quiet
 def test_a_race_delivers_a_duellist_that_hits(tmp_path: Path) -> None:
     run = ss.train(Duel, time_budget=40, against=shoot_left, run=tmp_path / "r", show="none")
     assert run.verdict.outcome == "won"

@@ -384,6 +384,7 @@ def test_check_describes_it_or_names_its_problem() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.quiet
 def test_a_time_budget_trains_only_that_network(tmp_path: Path) -> None:
     run = ss.train("CartPole-v1", network=own.Separate, time_budget=20, run=tmp_path / "run", show="none")
     assert isinstance(ss.load(run).network, own.Separate)

@@ -27,7 +27,7 @@ SMALL_MODEL = {"model_updates": 10, "policy_updates": 5, "horizon": 4, "round_st
     "options",
     [
         pytest.param({"residual": {"noise": 0.3}, "total_steps": 200_000}, id="single run"),
-        pytest.param({"time_budget": 40}, id="defaults", marks=pytest.mark.slow),
+        pytest.param({"time_budget": 40}, id="defaults", marks=[pytest.mark.slow, pytest.mark.quiet]),
     ],
 )
 def test_a_feasible_policy_replaces_a_controller_that_violates_the_limit(
