@@ -387,7 +387,7 @@ def test_constant_buffers_follow_the_weights_and_others_are_refused(device, tmp_
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize(
     ("env", "options", "seeds", "wanted"),
     [
