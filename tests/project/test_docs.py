@@ -342,7 +342,7 @@ def test_the_figures_of_the_readme_are_the_headlines() -> None:
     ratios = [float(row[5]) for row in brought if row[3:4] == ["SB3"] and "built-in" not in row[0]]
     assert f"trains {min(ratios):.1f} to {max(ratios):.1f} times as fast as in Stable-Baselines3" in readme
     seconds = sorted(map(int, table("benchmarks/RESULTS.md", "Batched simulators")[0][1].split(" · ")))
-    assert f"its return in {seconds[0]} to {seconds[-1]} seconds" in readme
+    assert f"a return of 800 in {seconds[0]} to {seconds[-1]} seconds" in readme
     unseen = table("benchmarks/RESULTS.md", "Unseen simulators")
     outcomes, stresses_won = ([seed for row in unseen for seed in row[column].split(" · ")] for column in (3, 5))
     assert f"{outcomes.count('won')} of {len(outcomes)} runs beat the authors' controller" in readme
