@@ -268,6 +268,7 @@ class Network(torch.nn.Module):
 
 
 @pytest.mark.trains
+@pytest.mark.slow
 def test_an_export_has_no_path_and_no_line_of_the_source(tmp_path: Path) -> None:
     pytest.importorskip("onnxscript")
     source = tmp_path / MARKER / "traced_network.py"

@@ -90,7 +90,7 @@ def test_a_stored_run_with_base_keeps_its_delivery(
 
 
 @pytest.mark.heavy
-@pytest.mark.guarantee
+@pytest.mark.slow
 @pytest.mark.parametrize(("first", "withheld"), [(4, SEEN), (5, "")])
 def test_a_stored_policy_file_knows_its_scenarios_of_training(first: int, withheld: str) -> None:
     scenarios = [{"options": {"file": f"{week}.csv"}} for week in range(first, first + 9)]
