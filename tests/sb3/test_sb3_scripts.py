@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import os
 import signal
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +23,14 @@ SMALL = {"policy_kwargs": {"net_arch": [16]}, "seed": 0}
 @pytest.fixture(autouse=True)
 def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
+
+
+@pytest.fixture
+def default_sigint() -> Iterator[None]:
+    """A process that a shell has started in the background ignores SIGINT."""
+    previous = signal.signal(signal.SIGINT, signal.default_int_handler)
+    yield
+    signal.signal(signal.SIGINT, previous)
 
 
 class Copy(gym.Env):
@@ -93,6 +102,7 @@ def test_the_wrappers_of_the_library_see_the_training() -> None:
 @pytest.mark.guarantee
 @pytest.mark.trains
 @pytest.mark.parametrize("in_workers", [True, False])
+@pytest.mark.usefixtures("default_sigint")
 def test_ctrl_c_is_a_keyboard_interrupt_and_keeps_the_training(in_workers: bool) -> None:
     class CtrlC:
         pressed = False

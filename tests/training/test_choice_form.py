@@ -9,6 +9,7 @@ import gymnasium as gym
 import numpy as np
 import pytest
 from gymnasium import spaces
+from stored_envs import Trend, expect_a_fall
 
 import slipstream as ss
 from slipstream.algos._minibatches import compute_entropy_bonus
@@ -27,30 +28,6 @@ from slipstream.planning.portfolio import list_candidates
 
 QUIET = {"show": "none", "workers": 1, "seed": 0}
 CHOICE = {"form": "choice"}
-
-
-class Trend(gym.Env):
-    """A price moves by a hundredth, and the action is paid for naming its last move, which only a history shows."""
-
-    observation_space = spaces.Box(0, np.inf, (1,), np.float32)
-    action_space = spaces.Discrete(2)
-
-    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
-        super().reset(seed=seed)
-        self.price = self.np_random.uniform(1, 100, 1).astype(np.float32)
-        self.age = self.move = 0
-        return self.price, {}
-
-    def step(self, action: int) -> Any:
-        reward = float(action == self.move)
-        self.age += 1
-        self.move = int(self.np_random.integers(2))
-        self.price = self.price * np.float32((0.99, 1.01)[self.move])
-        return self.price, reward, False, self.age == 10, {}
-
-
-def expect_a_fall(obs: np.ndarray) -> int:
-    return 0
 
 
 class Jobs(gym.Env):

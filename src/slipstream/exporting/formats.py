@@ -119,8 +119,9 @@ def _export_graph(standalone: Standalone) -> Any:
     provided, rows = _make_example_inputs(standalone), torch.export.Dim("batch")
     program = torch.export.export(standalone, provided, dynamic_shapes={"arrays": tuple({0: rows} for _ in provided)})
     for module in program.graph_module.modules():
-        for node in module.graph.nodes if isinstance(module, torch.fx.GraphModule) else ():
-            node.meta.pop("stack_trace", None)  # it quotes the user's paths and source
+        if isinstance(module, torch.fx.GraphModule):
+            for node in module.graph.nodes:
+                node.meta.pop("stack_trace", None)  # it quotes the user's paths and source
     return program
 
 
