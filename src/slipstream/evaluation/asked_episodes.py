@@ -13,10 +13,6 @@ from statistics import fmean
 
 from slipstream.config.metrics import read_yardstick
 from slipstream.config.run import Run
-from slipstream.config.scenarios.lists import (
-    list_scenarios,
-    number_units,
-)
 from slipstream.config.values import Json
 from slipstream.digits import format_figure
 from slipstream.evaluation.driver import Driver, limit_baseline_steps, list_baselines
@@ -29,7 +25,7 @@ from slipstream.evaluation.play.shared_draws import count_round_width
 from slipstream.evaluation.player_setup import OURS, THEIRS, PlayerSetup, Schedule, sort_episodes
 from slipstream.evaluation.players import traffic_baselines
 from slipstream.evaluation.protocol.control import Control
-from slipstream.evaluation.seen_data import mark_evaluation
+from slipstream.evaluation.seen_data import mark_evaluation, number_listed_units
 from slipstream.verdict.episode import PlayedEpisode, list_returns
 from slipstream.verdict.record import FINAL, Play, PlayerId, Role, TestRecord, Training
 from slipstream.verdict.statistics.claims import Checks
@@ -127,7 +123,7 @@ class AskedEpisodes(Driver):
         """Raise RunFailed if the environment has raised in all episodes of a side. `home` is the policy's run."""
         ours = self.ours
         played = self.played.episodes
-        units = number_units(list_scenarios(ours.run, ours.objects))
+        units = number_listed_units(ours.run, ours.objects)
         plays = {}
         for role, side in self.sides.items():
             require_completed(played[role], side.name)
@@ -153,7 +149,7 @@ class AskedEpisodes(Driver):
     def _record_training_episodes(self, role: str) -> list[PlayedEpisode]:
         if self.ours.policy is None or role not in self.of_training:
             return []
-        units = number_units(list_scenarios(self.ours.policy.run, self.ours.objects, "train"))
+        units = number_listed_units(self.ours.policy.run, self.ours.objects)
         return record_episodes(self.of_training[role], units)
 
 

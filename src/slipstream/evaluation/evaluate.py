@@ -16,7 +16,6 @@ from slipstream.config.run import Run
 from slipstream.config.scenarios.lists import (
     label_arguments,
     list_scenarios,
-    number_units,
     refuse_overridden_arguments,
     select_split,
 )
@@ -56,6 +55,7 @@ from slipstream.evaluation.request import (
 from slipstream.evaluation.result import Evaluation, list_caveats, summarize_episodes
 from slipstream.evaluation.result_findings import add_findings, find_test_number
 from slipstream.evaluation.scenario_check import check_scenarios
+from slipstream.evaluation.seen_data import number_listed_units
 from slipstream.policies.environments import announce_steps, exists_once
 from slipstream.policies.loading import load, seed_samples
 from slipstream.policies.policy import Policy
@@ -343,7 +343,7 @@ def play_shared_episodes(policy: Policy, episodes: int | None, seed: int) -> tup
         test.stage()
         test.play_sides()
     require_completed(test.played.episodes[OURS], side.name)
-    units = number_units(list_scenarios(side.run, side.objects))
+    units = number_listed_units(side.run, side.objects)
     return record_episodes(test.played.episodes[OURS], units), test.control.objection
 
 

@@ -13,11 +13,12 @@ from slipstream.config.run import Run
 from slipstream.config.scenarios.lists import (
     SPLITS,
     Scenario,
+    Split,
     find_split,
     list_played_scenarios,
     list_scenarios,
 )
-from slipstream.config.scenarios.repeats import find_repeated_scenario, identify_data
+from slipstream.config.scenarios.repeats import find_repeated_scenario, identify_data, number_units
 from slipstream.config.user_code.user_objects import UserObjects
 from slipstream.config.values import Json
 from slipstream.envs import registry
@@ -26,6 +27,7 @@ from slipstream.envs.plant_scales import list_measured_paths
 from slipstream.envs.signatures import find_parameters
 from slipstream.errors import ConfigError
 from slipstream.evaluation.finished.finished_run import FinishedRun
+from slipstream.evaluation.omitted_options import respell_scenarios
 from slipstream.nets.stored import policy_file
 from slipstream.policies.policy import Policy
 from slipstream.store.delivery import read_decision
@@ -60,14 +62,24 @@ def _read_defaults(run: Run, objects: UserObjects) -> Json:
     return {}
 
 
+def number_listed_units(run: Run, objects: UserObjects, split: Split = "train") -> dict[str, int]:
+    """Return the `number_units` of a split's list. A single scenario has none, as its seeds choose the episodes."""
+    scenarios = list_scenarios(run, objects, split)
+    if len(scenarios) < 2:
+        return {}
+    env_kwargs = run.env_kwargs | (run.evaluate_env_kwargs if split == "test" else {})
+    return number_units(scenarios, env_kwargs, _read_defaults(run, objects))
+
+
 def find_leaked_scenario(run: Run, objects: UserObjects, directory: Path | None = None) -> str:
     """Name a scenario of the list `test` that another list has too, or that an earlier training has played."""
     if "test" not in run.scenarios:
         return ""
     seen = [each for split in SPLITS[:2] for each in list_played_scenarios(run, objects, split)]
     seen += list_former_scenarios(run, objects, directory)
-    tested = list_scenarios(run, objects, "test")
-    return find_repeated_scenario(tested, run.env_kwargs | run.evaluate_env_kwargs, seen, _read_defaults(run, objects))
+    defaults = _read_defaults(run, objects)
+    tested = respell_scenarios(run, objects, "test", seen, defaults)
+    return find_repeated_scenario(tested, run.env_kwargs | run.evaluate_env_kwargs, seen, defaults)
 
 
 def refuse_seen_test(run: Run, objects: UserObjects, directory: Path | None = None) -> None:
@@ -80,6 +92,8 @@ def refuse_seen_test(run: Run, objects: UserObjects, directory: Path | None = No
             f"scenarios.test: {name!r} is also a scenario of {others}, so a policy could win by heart; "
             "give the test scenarios of its own, or `--fixed-task` (fixed_task=True) if these are the whole task"
         )
+        if len({frozenset(each.options) for split in SPLITS for each in list_scenarios(run, objects, split)}) > 1:
+            text += ". If it differs in an option that one of the two omits, give that option in both"
         if run.init.endswith(policy_file.SUFFIX):
             text += (
                 ". A policy file cannot compare a credential, a URL, or a text that all its scenarios share; "
@@ -93,8 +107,9 @@ def is_test_seen(run: Run, objects: UserObjects, directory: Path | None = None) 
     if "test" in run.scenarios:
         return bool(find_leaked_scenario(run, objects, directory))
     seen = [*list_played_scenarios(run, objects, "train"), *list_former_scenarios(run, objects, directory)]
-    tested = list_scenarios(run, objects, "test")
-    return _repeats(tested, run.env_kwargs | run.evaluate_env_kwargs, seen, _read_defaults(run, objects))
+    defaults = _read_defaults(run, objects)
+    tested = respell_scenarios(run, objects, "test", seen, defaults)
+    return _repeats(tested, run.env_kwargs | run.evaluate_env_kwargs, seen, defaults)
 
 
 def _repeats(tested: Sequence[Scenario], env_kwargs: Json, seen: Sequence[Scenario], defaults: Json) -> bool:
@@ -149,8 +164,8 @@ def mark_evaluation(checks: Checks, policy: Policy | None, run: Run, objects: Us
     seen += list_marked_scenarios(policy.file)
     with suppress(ConfigError):  # the file of a long list is gone
         seen += list_played_scenarios(policy.run, policy.objects, "train")
-    tested = list_scenarios(run, objects)
     defaults = _read_defaults(run, objects)
+    tested = respell_scenarios(run, objects, "train", seen, defaults)
     is_seen = _repeats(tested, run.env_kwargs, seen, defaults)
     is_training_data = _is_training_data(tested, run.env_kwargs, Training(policy.run, policy.objects), home, defaults)
     if is_training_data and run.robust and home is not None:  # only the verdict has played the unchanged plant

@@ -164,20 +164,6 @@ def identify_value(value: object) -> str:
     return blake2b(data, digest_size=8).hexdigest()
 
 
-def number_units(scenarios: Sequence[Scenario]) -> dict[str, int]:
-    """Give the entries of a list that differ only in their seeds the same number, by their names.
-
-    Where all do, the seed is what chooses a scenario.
-    """
-    if len(scenarios) < 2:
-        return {}
-    keys: list[object] = list(map(identify_scenario, scenarios))
-    if len(set(keys)) == 1:
-        keys = [each.name if each.seed is None else each.seed for each in scenarios]
-    numbers: dict[object, int] = {}
-    return {each.name: numbers.setdefault(key, len(numbers)) for each, key in zip(scenarios, keys, strict=True)}
-
-
 def label_arguments(env_kwargs: Json, scenarios: Sequence[Scenario]) -> dict[str, str]:
     """Give the arguments that all scenarios play with as text."""
     overridden = {name for scenario in scenarios for name in scenario.env_kwargs}

@@ -1,4 +1,4 @@
-"""Recognizes the scenarios of training in a test, however their arguments are spelled."""
+"""Recognizes a scenario in its own list or in another, however their arguments are spelled."""
 
 from __future__ import annotations
 
@@ -42,7 +42,19 @@ def _resolve_paths(value: object, depth: int = MAX_DEPTH) -> object:
     return value
 
 
-class _SeenScenarios:
+def number_units(scenarios: Sequence[Scenario], env_kwargs: Json, defaults: Json) -> dict[str, int]:
+    """Give the entries of a list that differ only in their seeds the same number, by their names.
+
+    Where all do, the seed is what chooses a scenario.
+    """
+    keys: list[object] = [identify_data(each, env_kwargs, defaults) for each in scenarios]
+    if len(set(keys)) == 1:
+        keys = [each.name if each.seed is None else each.seed for each in scenarios]
+    numbers: dict[object, int] = {}
+    return {each.name: numbers.setdefault(key, len(numbers)) for each, key in zip(scenarios, keys, strict=True)}
+
+
+class SeenScenarios:
     """An index of scenarios by their checksums."""
 
     def __init__(self, seen: Sequence[Scenario], defaults: Json) -> None:
@@ -70,7 +82,7 @@ def find_repeated_scenario(
     tested: Sequence[Scenario], env_kwargs: Json, seen: Sequence[Scenario], defaults: Json
 ) -> str:
     """Name one of the `tested`, above `env_kwargs`, that is among the `seen`. They count as in `number_units`."""
-    index = _SeenScenarios(seen, defaults)
+    index = SeenScenarios(seen, defaults)
     does_seed_choose = len({identify_data(each, env_kwargs, defaults) for each in tested}) == 1
     for each in tested:
         seeds = index.find_seeds(replace(each, env_kwargs=env_kwargs | each.env_kwargs))

@@ -11,7 +11,7 @@ from slipstream.config.metrics import list_metrics, read_yardstick
 from slipstream.config.run import Run
 from slipstream.config.run_options import EXTERNAL
 from slipstream.config.scenarios import lists as scenario_lists
-from slipstream.config.scenarios.lists import Split, list_scenarios, number_units
+from slipstream.config.scenarios.lists import Split, list_scenarios
 from slipstream.envs import registry
 from slipstream.evaluation import conditions
 from slipstream.evaluation.advice import label_advice
@@ -23,7 +23,7 @@ from slipstream.evaluation.players import plain
 from slipstream.evaluation.players.corrections import summarize_corrections
 from slipstream.evaluation.players.tuned_values import add_values, list_tunable
 from slipstream.evaluation.protocol.scenarios import Scenarios
-from slipstream.evaluation.seen_data import find_leaked_scenario, mark_test
+from slipstream.evaluation.seen_data import find_leaked_scenario, mark_test, number_listed_units
 from slipstream.planning.advice import accepts_options
 from slipstream.planning.learner_kind import find_learner
 from slipstream.policies.environments import exists_once
@@ -93,8 +93,8 @@ def record_plays(
 ) -> TestRecord:
     """Record what a choice among the players needs; `complete_record` adds the rest."""
     run = finished.run
-    units = number_units(list_scenarios(run, finished.objects, split))
-    training_units = number_units(list_scenarios(run, finished.objects, "train")) if of_training else {}
+    units = number_listed_units(run, finished.objects, split)
+    training_units = number_listed_units(run, finished.objects) if of_training else {}
     plays = {}
     for name in dict.fromkeys([*names, *([plain.RANDOM_PLAY] if finished.random_returns else [])]):
         player = identify_player(finished, name)
@@ -157,10 +157,13 @@ def _describe_player(finished: FinishedRun, player: PlayerId) -> Play:
 def complete_record(record: TestRecord, finished: FinishedRun, scenarios: Scenarios) -> TestRecord:
     """Add the conditions of a test, the facts of training, and the labels."""
     run = finished.run
+    checks = mark_test(record.checks, finished)
     labels = _label_test(finished, scenarios, record.labels)
+    if checks.is_seen:
+        labels = replace(labels, leaked_scenario=find_leaked_scenario(run, finished.objects, finished.directory))
     return replace(
         record,
-        checks=mark_test(record.checks, finished),
+        checks=checks,
         yardstick=read_yardstick(run),
         weights=delivery.identify_policy(finished.loaded),
         tuned_weights=delivery.identify_policy(finished.tuned_policy) if finished.tuned_policy else "",
@@ -244,7 +247,6 @@ def _label_test(finished: FinishedRun, scenarios: Scenarios, known: Labels) -> L
         first_position=scenarios.first_position,
         split=scenario_lists.find_split(run, "test"),
         choice_split=scenario_lists.find_split(run, "validation"),
-        leaked_scenario=find_leaked_scenario(run, objects, finished.directory),
         tunable=list_tunable(run, objects),
         races_gains=run.residual.races_gains,
         actuators=() if finished.env is None or TRAVEL in run.metrics else tuple(name_actuators(finished.env)),

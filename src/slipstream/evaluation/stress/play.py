@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
-from slipstream.config.scenarios.lists import list_scenarios, number_units
 from slipstream.evaluation.finished.fresh_episodes import FreshEpisodes
 from slipstream.evaluation.finished.layout import BASELINE_LENGTH_FACTOR, MIN_BASELINE_STEPS
 from slipstream.evaluation.finished.recorder import record_episodes
 from slipstream.evaluation.play.scheduler import Quota
+from slipstream.evaluation.seen_data import number_listed_units
 from slipstream.evaluation.stress.scales import measure_plant
 from slipstream.planning.costs import Phase
 from slipstream.verdict.perturbations import Ranges, Stress, draws_arguments
@@ -42,7 +42,7 @@ class StressedTest:
         run = replace(scheduler.run, robust=arguments).with_measured(plant_scales=scales)
         self.scheduler = replace(scheduler, run=run, reference=None, least_seconds=0.0)
         self.makers = {name: test.makers[name] for name in names}
-        self.units = number_units(list_scenarios(finished.run, finished.objects, "test"))
+        self.units = number_listed_units(finished.run, finished.objects, "test")
         # A perturbed player may never reach the goal that ends an episode.
         self.max_steps = max(MIN_BASELINE_STEPS, BASELINE_LENGTH_FACTOR * test.longest)
         self.note_count = partial(test.limits.progress.note_episodes, Phase.STRESS.title)

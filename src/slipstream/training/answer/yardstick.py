@@ -11,7 +11,6 @@ from slipstream.config.scenarios.lists import (
     SPLITS,
     count_listed_episodes,
     list_scenarios,
-    number_units,
     refuse_overridden_arguments,
 )
 from slipstream.config.user_code.user_objects import UserObjects
@@ -22,7 +21,7 @@ from slipstream.evaluation.play.scheduler import Quota
 from slipstream.evaluation.players.opponents import Opponents
 from slipstream.evaluation.protocol.scenarios import Scenarios
 from slipstream.evaluation.scenario_check import check_scenarios
-from slipstream.evaluation.seen_data import refuse_seen_test
+from slipstream.evaluation.seen_data import number_listed_units, refuse_seen_test
 from slipstream.planning.allotment import POLICY_EPISODES
 from slipstream.planning.costs import Phase, describe_preparations
 from slipstream.planning.plan import Plan
@@ -57,7 +56,7 @@ def _list_warnings(run: Run, objects: UserObjects) -> list[str]:
             check_scenarios(lay_out_test(run, objects, Opponents(run, objects), None, split=split))
     found = []
     tested = list_scenarios(run, objects, "test")
-    if 0 < len(set(number_units(tested).values())) < MIN_EPISODES:
+    if 0 < len(set(number_listed_units(run, objects, "test").values())) < MIN_EPISODES:
         found.append(
             f"scenarios: a test of fewer than {MIN_EPISODES} calls no policy better or feasible; those that differ "
             "only in their seeds count as one"

@@ -1,0 +1,123 @@
+"""A scenario that writes out a default of `reset`, or spells a path otherwise, is no other scenario."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+from weeks import Plant, list_weeks
+
+import slipstream as ss
+from slipstream.config.files import run_from_dict
+from slipstream.config.scenarios.lists import Scenario
+from slipstream.config.scenarios.marks import mark_scenarios
+from slipstream.config.scenarios.omissions import MAX_CANDIDATES, Candidate, list_candidates
+from slipstream.config.user_code.user_objects import UserObjects
+from slipstream.evaluation.seen_data import number_listed_units
+from slipstream.verdict.statistics.claims import SEEN
+
+QUICK: dict[str, Any] = {"total_steps": 500, "workers": 1, "show": "none"}
+RESONANCE = 0.25  # the only bad action, so that a policy wins whatever it has learned
+
+
+class LoadedPlant(Plant):
+    """The load acts only from step 20 on, and the noise is from NumPy's global generator."""
+
+    def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
+        settings = {"load": 1.0, "last_week": options["week"] + 1} | options
+        self.load = settings["load"] * (settings["last_week"] - settings["week"])
+        return super().reset(seed=seed, options=options)
+
+    def step(self, action: Any) -> Any:
+        obs, *_ = super().step(action)
+        reward = self.week + (action[0] != RESONANCE)
+        noise = np.random.random() / 100  # noqa: NPY002
+        return obs, reward * (self.load if self.time >= 20 else 1) + noise, False, self.time == 25, {}
+
+
+def add_options(scenarios: list[dict[str, Any]], **options: float) -> list[dict[str, Any]]:
+    return [each | {"options": each["options"] | options} for each in scenarios]
+
+
+def resonate(obs: Any) -> Any:
+    return np.float32([RESONANCE])
+
+
+@pytest.mark.parametrize(
+    ("trained", "tested", "positions"),
+    [
+        ([{"week": 1}, {"week": 2}], [{"week": 5, "load": 1}, {"week": 2.0, "load": 1}], [1]),
+        ([{"week": 1, "load": 1}, {"week": 1, "load": 2}], [{"week": 1}], [0, 0]),
+        ([{"week": 1, "load": 1}], [{"week": 1, "days": 7}], [0]),
+        ([{"week": 1}, {"week": 2}], [{"week": 1, "load": 2}, {"week": 2, "load": 2}], [0]),
+        ([{"week": 1, "load": 1}], [{"week": 1, "load": 2}], []),
+        ([{}], [{"week": 1}], []),
+        ([{"site": 1}], [{"site": 1, "week": week} for week in range(99)], list(range(MAX_CANDIDATES))),
+    ],
+)
+def test_which_pairs_are_worth_playing(trained: list[Any], tested: list[Any], positions: list[int]) -> None:
+    own, seen = ([Scenario("", options=each) for each in listed] for listed in (tested, trained))
+    assert [each.position for each in list_candidates(own, seen, {})] == positions
+
+
+def test_another_plant_is_not_played_and_marks_show_an_added_option() -> None:
+    seen = [Scenario("", options={"week": week}) for week in (1, 2)]
+    options = {"week": 2, "load": 1}
+    assert not list_candidates([Scenario("", None, options, {"size": 2})], seen, {"size": 1})
+    for known in (seen, mark_scenarios(seen)):
+        assert list_candidates([Scenario("", None, options, {"size": 1})], known, {"size": 1}) == [
+            Candidate(0, {"week": 2})
+        ]
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        {"options": {"file": "./data//1.csv"}},
+        {"options": {"file": "data/1.csv"}, "env_kwargs": {"size": 1}},
+        {"options": {"file": "data/1.csv"}, "env_kwargs": {"log": "power.txt"}},
+    ],
+)
+def test_two_spellings_in_one_list_are_one_unit(other: dict[str, Any]) -> None:
+    listed = [{"options": {"file": "data/1.csv"}}, {"options": {"file": "data/2.csv"}}, other]
+    named = [each | {"name": name} for name, each in zip("abc", listed, strict=True)]
+    run = run_from_dict({"env": "weeks:Plant", "scenarios": {"test": named}, "env_kwargs": {"log": "power.txt"}})
+    assert number_listed_units(run, UserObjects(), "test") == {"a": 0, "b": 1, "c": 0}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("trained", "tested", "options"),
+    [
+        (list_weeks(0, 4), add_options(list_weeks(3, 9), load=1), {}),
+        (add_options(list_weeks(0, 4), load=1), list_weeks(3, 9), {"backend": "thread"}),
+        (list_weeks(0, 4), add_options(list_weeks(3, 9), last_week=4), {}),
+        (list_weeks(0, 4), add_options(list_weeks(3, 9), load=2), {"exclusive": True}),
+    ],
+)
+def test_a_written_default_is_refused(trained: Any, tested: Any, options: dict[str, Any], tmp_path: Path) -> None:
+    lists = {"train": trained, "test": tested}
+    with pytest.raises(ss.ConfigError, match=r"scenarios.test: 'week 3' is also .* give that option in both"):
+        ss.train(LoadedPlant, scenarios=lists, run=tmp_path / "run", **QUICK, **options)
+
+
+@pytest.mark.slow
+@pytest.mark.trains
+def test_only_an_option_that_changes_the_episodes_gives_a_win(tmp_path: Path) -> None:
+    weeks = list_weeks(0, 12)
+    lists = {"train": weeks, "test": add_options(weeks, load=2)}
+    run = ss.train(LoadedPlant, scenarios=lists, against=resonate, run=tmp_path / "run", **QUICK)
+    assert run.verdict.outcome == "won"
+
+    def list_reasons(policy: Any) -> list[str]:
+        tests = [add_options(weeks, load=load) for load in (1, 2)]
+        found = [ss.evaluate(policy, env=LoadedPlant, scenarios=each, against=resonate) for each in tests]
+        return [each.against.withheld for each in found]
+
+    assert list_reasons(run) == [SEEN, ""]
+    file = ss.load(run).save(tmp_path / "file.safetensors")
+    shutil.rmtree(run.directory)
+    assert list_reasons(file) == [SEEN, ""]
