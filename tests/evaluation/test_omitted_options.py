@@ -14,12 +14,14 @@ import slipstream as ss
 from slipstream.config.files import run_from_dict
 from slipstream.config.scenarios.lists import Scenario
 from slipstream.config.scenarios.marks import mark_scenarios
-from slipstream.config.scenarios.omissions import MAX_CANDIDATES, Candidate, list_candidates
+from slipstream.config.scenarios.omissions import Candidates, list_candidates
 from slipstream.config.user_code.user_objects import UserObjects
-from slipstream.evaluation.seen_data import number_listed_units
+from slipstream.evaluation.seen_data import is_test_seen, number_listed_units
 from slipstream.verdict.statistics.claims import SEEN
 
 QUICK: dict[str, Any] = {"total_steps": 500, "workers": 1, "show": "none"}
+WEEKS = list_weeks(0, 4)
+NOMINAL = {"name": "nominal"}
 RESONANCE = 0.25  # the only bad action, so that a policy wins whatever it has learned
 
 
@@ -27,15 +29,22 @@ class LoadedPlant(Plant):
     """The load acts only from step 20 on, and the noise is from NumPy's global generator."""
 
     def reset(self, *, seed: int | None = None, options: Any = None) -> Any:
-        settings = {"load": 1.0, "last_week": options["week"] + 1} | options
+        settings = {"week": 0, "load": 1.0} | (options or {})
+        settings.setdefault("last_week", settings["week"] + 1)
         self.load = settings["load"] * (settings["last_week"] - settings["week"])
-        return super().reset(seed=seed, options=options)
+        return super().reset(seed=seed, options=settings)
 
     def step(self, action: Any) -> Any:
         obs, *_ = super().step(action)
         reward = self.week + (action[0] != RESONANCE)
         noise = np.random.random() / 100  # noqa: NPY002
         return obs, reward * (self.load if self.time >= 20 else 1) + noise, False, self.time == 25, {}
+
+
+class UnseededPlant(LoadedPlant):
+    def step(self, action: Any) -> Any:
+        obs, reward, *rest = super().step(action)
+        return obs, reward + np.random.default_rng().random(), *rest
 
 
 def add_options(scenarios: list[dict[str, Any]], **options: float) -> list[dict[str, Any]]:
@@ -47,20 +56,27 @@ def resonate(obs: Any) -> Any:
 
 
 @pytest.mark.parametrize(
-    ("trained", "tested", "positions"),
+    ("trained", "tested", "groups"),
     [
-        ([{"week": 1}, {"week": 2}], [{"week": 5, "load": 1}, {"week": 2.0, "load": 1}], [1]),
-        ([{"week": 1, "load": 1}, {"week": 1, "load": 2}], [{"week": 1}], [0, 0]),
-        ([{"week": 1, "load": 1}], [{"week": 1, "days": 7}], [0]),
-        ([{"week": 1}, {"week": 2}], [{"week": 1, "load": 2}, {"week": 2, "load": 2}], [0]),
+        ([{"week": 1}, {"week": 2}], [{"week": 5, "load": 1}, {"week": 2.0, "load": 1}], [([1], 1)]),
+        ([{"week": 1, "load": 1}, {"week": 1, "load": 2}], [{"week": 1}], [([0], 2)]),
+        ([{"week": 1, "load": 1}], [{"week": 1, "days": 7}], [([0], 1)]),
+        ([{"week": 1}, {"week": 2}], [{"week": 1, "load": 2}, {"week": 2, "load": 2}], [([0], 1)]),
+        ([{"week": 1}, {"week": 2}], [{"storm": "a"}, {"storm": "b"}], [([0, 1], 2)]),
         ([{"week": 1, "load": 1}], [{"week": 1, "load": 2}], []),
         ([{}], [{"week": 1}], []),
-        ([{"site": 1}], [{"site": 1, "week": week} for week in range(99)], list(range(MAX_CANDIDATES))),
+        ([{}, {"week": 2}], [{"week": 1}], [([0], 1)]),
     ],
 )
-def test_which_pairs_are_worth_playing(trained: list[Any], tested: list[Any], positions: list[int]) -> None:
+def test_which_scenarios_are_worth_playing(trained: list[Any], tested: list[Any], groups: list[Any]) -> None:
     own, seen = ([Scenario("", options=each) for each in listed] for listed in (tested, trained))
-    assert [each.position for each in list_candidates(own, seen, {})] == positions
+    assert [(each.positions, len(each.others)) for each in list_candidates(own, seen, {})] == groups
+
+
+def test_a_scenario_without_options_is_one_like_any_other_of_its_list() -> None:
+    lists = {"train": [NOMINAL, *list_weeks(1, 3)], "test": [NOMINAL, *list_weeks(7, 9)]}
+    assert is_test_seen(run_from_dict({"scenarios": lists}), UserObjects())
+    assert not is_test_seen(run_from_dict({"scenarios": lists | {"train": [NOMINAL]}}), UserObjects())
 
 
 def test_another_plant_is_not_played_and_marks_show_an_added_option() -> None:
@@ -69,7 +85,7 @@ def test_another_plant_is_not_played_and_marks_show_an_added_option() -> None:
     assert not list_candidates([Scenario("", None, options, {"size": 2})], seen, {"size": 1})
     for known in (seen, mark_scenarios(seen)):
         assert list_candidates([Scenario("", None, options, {"size": 1})], known, {"size": 1}) == [
-            Candidate(0, {"week": 2})
+            Candidates([0], [{"week": 2}], True)
         ]
 
 
@@ -90,18 +106,23 @@ def test_two_spellings_in_one_list_are_one_unit(other: dict[str, Any]) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("trained", "tested", "options"),
+    ("trained", "tested", "options", "name"),
     [
-        (list_weeks(0, 4), add_options(list_weeks(3, 9), load=1), {}),
-        (add_options(list_weeks(0, 4), load=1), list_weeks(3, 9), {"backend": "thread"}),
-        (list_weeks(0, 4), add_options(list_weeks(3, 9), last_week=4), {}),
-        (list_weeks(0, 4), add_options(list_weeks(3, 9), load=2), {"exclusive": True}),
+        (WEEKS, add_options(list_weeks(3, 9), load=1), {}, "week 3"),
+        (add_options(WEEKS, load=1), list_weeks(3, 9), {"backend": "thread"}, "week 3"),
+        (WEEKS, add_options(list_weeks(3, 9), last_week=4), {}, "week 3"),
+        (WEEKS, add_options(list_weeks(3, 9), load=2), {"exclusive": True}, "week 3"),
+        (WEEKS, add_options(list_weeks(3, 9), load=1), {"env": UnseededPlant}, "week 3"),
+        (WEEKS, [*list_weeks(7, 9), NOMINAL], {}, "nominal"),
+        ([NOMINAL, *list_weeks(1, 3)], list_weeks(0, 1), {}, "week 0"),
+        ([{"options": {"load": 2}}, {"options": {"load": 1}}], list_weeks(0, 3), {}, "week 0"),
+        (WEEKS, [{"options": {"week": 1, "load": load}} for load in range(50, 0, -1)], {}, "49"),
     ],
 )
-def test_a_written_default_is_refused(trained: Any, tested: Any, options: dict[str, Any], tmp_path: Path) -> None:
-    lists = {"train": trained, "test": tested}
-    with pytest.raises(ss.ConfigError, match=r"scenarios.test: 'week 3' is also .* give that option in both"):
-        ss.train(LoadedPlant, scenarios=lists, run=tmp_path / "run", **QUICK, **options)
+def test_a_written_default_is_refused(trained: Any, tested: Any, options: Any, name: str, tmp_path: Path) -> None:
+    arguments = QUICK | {"env": LoadedPlant, "scenarios": {"train": trained, "test": tested}} | options
+    with pytest.raises(ss.ConfigError, match=rf"scenarios.test: '{name}' is also .* give that option in both"):
+        ss.train(run=tmp_path / "run", **arguments)
 
 
 @pytest.mark.slow

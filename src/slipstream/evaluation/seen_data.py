@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
+from typing import NamedTuple
 
 from slipstream.assembly.training_data import Training, list_former_scenarios, list_marked_scenarios, list_trainings
 from slipstream.config.files import write_file
@@ -25,7 +26,7 @@ from slipstream.envs import registry
 from slipstream.envs.description import Description
 from slipstream.envs.plant_scales import list_measured_paths
 from slipstream.envs.signatures import find_parameters
-from slipstream.errors import ConfigError
+from slipstream.errors import ConfigError, abbreviate_value
 from slipstream.evaluation.finished.finished_run import FinishedRun
 from slipstream.evaluation.omitted_options import respell_scenarios
 from slipstream.nets.stored import policy_file
@@ -71,15 +72,29 @@ def number_listed_units(run: Run, objects: UserObjects, split: Split = "train") 
     return number_units(scenarios, env_kwargs, _read_defaults(run, objects))
 
 
+class _ComparedTest(NamedTuple):
+    """The list that the verdict plays, and the scenarios that it must not repeat."""
+
+    tested: list[Scenario]
+    env_kwargs: Json
+    seen: list[Scenario]
+    defaults: Json
+
+
+def _compare_test(run: Run, objects: UserObjects, directory: Path | None) -> _ComparedTest:
+    others = SPLITS[:2] if "test" in run.scenarios else SPLITS[:1]
+    seen = [each for split in others for each in list_played_scenarios(run, objects, split)]
+    seen += list_former_scenarios(run, objects, directory)
+    defaults = _read_defaults(run, objects)
+    tested = respell_scenarios(run, objects, "test", seen, defaults)
+    return _ComparedTest(tested, run.env_kwargs | run.evaluate_env_kwargs, seen, defaults)
+
+
 def find_leaked_scenario(run: Run, objects: UserObjects, directory: Path | None = None) -> str:
     """Name a scenario of the list `test` that another list has too, or that an earlier training has played."""
     if "test" not in run.scenarios:
         return ""
-    seen = [each for split in SPLITS[:2] for each in list_played_scenarios(run, objects, split)]
-    seen += list_former_scenarios(run, objects, directory)
-    defaults = _read_defaults(run, objects)
-    tested = respell_scenarios(run, objects, "test", seen, defaults)
-    return find_repeated_scenario(tested, run.env_kwargs | run.evaluate_env_kwargs, seen, defaults)
+    return find_repeated_scenario(*_compare_test(run, objects, directory))
 
 
 def refuse_seen_test(run: Run, objects: UserObjects, directory: Path | None = None) -> None:
@@ -88,12 +103,16 @@ def refuse_seen_test(run: Run, objects: UserObjects, directory: Path | None = No
         return
     if name := find_leaked_scenario(run, objects, directory):
         others = "training, of validation or of the run of init" if run.init else "training or validation"
+        if directory is not None and not run.init:
+            others += ", now or before the resume"
         text = (
             f"scenarios.test: {name!r} is also a scenario of {others}, so a policy could win by heart; "
             "give the test scenarios of its own, or `--fixed-task` (fixed_task=True) if these are the whole task"
         )
-        if len({frozenset(each.options) for split in SPLITS for each in list_scenarios(run, objects, split)}) > 1:
-            text += ". If it differs in an option that one of the two omits, give that option in both"
+        names = [set(each.options) for split in SPLITS for each in list_played_scenarios(run, objects, split)]
+        if omitted := set.union(*names) - set.intersection(*names):
+            shown = abbreviate_value(sorted(map(str, omitted)))
+            text += f". If the two differ in an option that one omits, among {shown}, give that option in both"
         if run.init.endswith(policy_file.SUFFIX):
             text += (
                 ". A policy file cannot compare a credential, a URL, or a text that all its scenarios share; "
@@ -104,12 +123,11 @@ def refuse_seen_test(run: Run, objects: UserObjects, directory: Path | None = No
 
 def is_test_seen(run: Run, objects: UserObjects, directory: Path | None = None) -> bool:
     """Tell whether the list that the verdict plays, whatever its name, has a scenario of training."""
-    if "test" in run.scenarios:
-        return bool(find_leaked_scenario(run, objects, directory))
-    seen = [*list_played_scenarios(run, objects, "train"), *list_former_scenarios(run, objects, directory)]
-    defaults = _read_defaults(run, objects)
-    tested = respell_scenarios(run, objects, "test", seen, defaults)
-    return _repeats(tested, run.env_kwargs | run.evaluate_env_kwargs, seen, defaults)
+    return _is_seen(run, _compare_test(run, objects, directory))
+
+
+def _is_seen(run: Run, test: _ComparedTest) -> bool:
+    return bool(find_repeated_scenario(*test)) if "test" in run.scenarios else _repeats(*test)
 
 
 def _repeats(tested: Sequence[Scenario], env_kwargs: Json, seen: Sequence[Scenario], defaults: Json) -> bool:
@@ -140,13 +158,12 @@ def mark_test(checks: Checks, finished: FinishedRun) -> Checks:
     """Add what is known of the data to the checks of a run's own test."""
     run = finished.run
     objects = finished.objects
-    is_seen = is_test_seen(run, objects, finished.directory)
+    test = _compare_test(run, objects, finished.directory)
+    is_seen = _is_seen(run, test)
     has_race = "attempts" in finished.summary
     if has_race and finished.listed_episodes and find_split(run, "test") == "validation":
         is_seen |= not run.evaluate_env_kwargs  # the best of many candidates was chosen on that list
-    tested = list_scenarios(run, objects, "test")
-    env_kwargs = run.env_kwargs | run.evaluate_env_kwargs
-    defaults = _read_defaults(run, objects)
+    tested, env_kwargs, _, defaults = test
     return replace(
         checks,
         is_seen=is_seen,

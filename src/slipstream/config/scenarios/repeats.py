@@ -67,6 +67,11 @@ class SeenScenarios:
             else:
                 self.seeds[identify_data(each, {}, defaults)].add(each.seed)
 
+    @property
+    def has_variety(self) -> bool:
+        """Whether they differ in more than their seeds, so that one without arguments is a scenario like any other."""
+        return len(self.seeds) > 1 or len(self.marked) > 1
+
     def find_seeds(self, scenario: Scenario) -> set[int | None]:
         """Return the seeds of those that are this scenario, or that their checksums do not tell from it."""
         seeds = self.seeds.get(identify_data(scenario, {}, self.defaults), set())
@@ -86,7 +91,7 @@ def find_repeated_scenario(
     does_seed_choose = len({identify_data(each, env_kwargs, defaults) for each in tested}) == 1
     for each in tested:
         seeds = index.find_seeds(replace(each, env_kwargs=env_kwargs | each.env_kwargs))
-        if not (each.options or each.env_kwargs):
+        if not (each.options or each.env_kwargs or index.has_variety):
             is_repeated = each.seed is not None and each.seed in seeds
         elif does_seed_choose:
             is_repeated = each.seed in seeds
