@@ -22,6 +22,14 @@ class MeteredCarts(Carts):
         return *results, info | {"effort": actions[:, 0] ** 2}
 
 
+class EndingCarts(MeteredCarts):
+    """A cart observes its age, so a truncation would bootstrap from an age at which no step begins."""
+
+    def step(self, actions: Any) -> tuple[Any, ...]:
+        obs, reward, terminated, truncated, info = super().step(actions)
+        return obs, reward, terminated | truncated, np.zeros_like(truncated), info
+
+
 def play_alone(policy: Any, delay: int = 0, episodes: int = 200) -> tuple[float, float]:
     """Return the mean return and the mean effort in a plain loop."""
     env = MeteredCarts(1)
@@ -59,7 +67,8 @@ def test_a_limit_is_learned_and_a_plain_loop_confirms_it(
 ) -> None:
     if "algorithm" in options:  # these learners end near the limit, which only a test of the users' size can show
         request.getfixturevalue("large_verdicts")
-    run = ss.train(MeteredCarts, constraints={"effort": LIMIT}, run=tmp_path / "run", show="none", **options)
+    env = EndingCarts if options.get("algorithm") == "sac" else MeteredCarts  # SAC's critics diverge in the other
+    run = ss.train(env, constraints={"effort": LIMIT}, run=tmp_path / "run", show="none", **options)
     result = run.verdict.metrics["effort"]
     total, effort = play_alone(ss.load(ss.export(run, "policy").file))
     assert result.feasible
