@@ -39,6 +39,9 @@ from slipstream.training.race.scheduling.messages import TimeSlice, Train, Valid
 from slipstream.training.race.scheduling.scheduler import Scheduler
 from slipstream.training.race.setting import describe_setting
 from slipstream.training.race.state import BudgetState
+from slipstream.verdict.episode import PlayedEpisode
+from slipstream.verdict.metrics import Constraint, Metric, Yardstick
+from slipstream.verdict.statistics.feasibility import is_near_limit, measure_violation
 from slipstream.watch.terminal import Plain
 
 TWO = {"default": {}, "other": {"algo.gamma": 0.9}}
@@ -219,6 +222,9 @@ import sys
 from step_clock import TrainingClock
 
 import slipstream as ss
+from slipstream.verdict.episode import PlayedEpisode
+from slipstream.verdict.metrics import Constraint, Metric, Yardstick
+from slipstream.verdict.statistics.feasibility import is_near_limit, measure_violation
 
 options = {"time_budget": 70, "against": "plants:name_sign", "callbacks": TrainingClock(1e-4)}
 ss.train("plants:Match", run=sys.argv[1], show="none", **options)
@@ -329,6 +335,32 @@ def test_a_lead_that_holds_on_the_unchanged_plant_displaces_a_larger_one_that_do
     assert is_new_best(modest, fragile)
     assert not is_new_best(fragile, modest)
     assert is_new_best(fragile, equal)  # the ending then tells what was found
+
+
+@pytest.mark.parametrize(
+    ("loss", "base_loss", "is_safe_kept"), [(0.4, 9.0, True), (-1.0, 9.0, True), (0.9, 9.0, False), (0.4, 0.4, False)]
+)
+def test_a_little_return_is_given_for_a_safe_distance(loss: float, base_loss: float, is_safe_kept: bool) -> None:
+    near = [18.0, 19.0, 20.0, 21.0]
+    safe = [each - loss for each in near]
+    of_base = [each - base_loss for each in near]
+    trials = [TrialRecord(1, "PPO", {}, 1)]
+    ledger = Ledger({}, None, 60, trials=trials, best=1, base_returns=of_base, is_base_feasible=True)
+    ledger.best_checkpoint = BestCheckpoint(near, is_near_limit=True)
+    assert standings.is_new_best_checkpoint(ledger, Validated(1, safe, 1.0)) == is_safe_kept
+    ledger.best_checkpoint = BestCheckpoint(safe)
+    assert standings.is_new_best_checkpoint(ledger, Validated(1, near, 1.0, is_near_limit=True)) != is_safe_kept
+
+
+@pytest.mark.parametrize(
+    ("mean", "count", "is_near"), [(11.61, 64, True), (11.19, 64, False), (11.19, 16, True), (11.0, 16, False)]
+)
+def test_a_safe_distance_grows_with_the_error_of_the_validation(mean: float, count: int, is_near: bool) -> None:
+    cost = Metric("cost", "sum", "cost")
+    yardstick = Yardstick((cost,), (Constraint(cost, 12.0),))
+    episodes = [PlayedEpisode((n, 0), (n, 0), 0.0, metrics={"cost": mean + 1.2 * (-1) ** n}) for n in range(count)]
+    assert not measure_violation(yardstick, episodes)
+    assert is_near_limit(yardstick, episodes) == is_near
 
 
 @pytest.mark.parametrize("is_base_feasible", [True, False])

@@ -30,7 +30,7 @@ from slipstream.training.race.state import BudgetState
 from slipstream.training.session.stop_signals import is_kill_near
 from slipstream.verdict.episode import PlayedEpisode, list_returns
 from slipstream.verdict.staging import Staging
-from slipstream.verdict.statistics.feasibility import measure_violation
+from slipstream.verdict.statistics.feasibility import is_near_limit, measure_violation
 from slipstream.verdict.statistics.metric_results import list_values
 from slipstream.verdict.statistics.repeats import is_one_episode
 from slipstream.verdict.tuning import TUNED_NAME
@@ -87,6 +87,7 @@ class Validator:
             metrics={name: fmean(own) for name, own in values.items() if own},
             base_returns=_list_outcomes(rules.get(corrected, []) if finished.run.base else []),
             is_base_feasible=_is_base_feasible(finished, rules),
+            is_near_limit=not violation and is_near_limit(read_yardstick(finished.run), episodes, of_controller),
             is_worse_unchanged=includes_unchanged_plant(finished.run) and _is_worse_unchanged(episodes, of_controller),
         )
 

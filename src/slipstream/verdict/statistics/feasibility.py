@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 import numpy as np
@@ -24,6 +24,7 @@ from slipstream.verdict.statistics.metric_results import (
 from slipstream.verdict.statistics.rounds import dilute_extreme
 
 AVERAGES = ("mean", "within")  # the reductions that do not grow with the length of an episode
+USUAL_ERRORS = 2.0  # standard errors, of a 95 % interval
 NO_END = "the episodes have not ended, so the rest of each is missing"
 NO_TRAVEL = ", and the built-in one needs actions that are one Box of real numbers"
 
@@ -147,6 +148,25 @@ def measure_violation(
     Without the `controller`'s episodes of the same scenarios, its means are those of the training data.
     """
     violation = 0.0
+    for constraint, values in _list_constrained_values(yardstick, episodes, controller):
+        violation += constraint.measure_violation(float(values.mean()), float(values.std()))
+    return violation
+
+
+def is_near_limit(
+    yardstick: Yardstick, episodes: Sequence[PlayedEpisode], controller: Sequence[PlayedEpisode] = ()
+) -> bool:
+    """Tell whether a test may fail to show feasibility, as both its mean and that of these episodes vary by chance."""
+    for constraint, values in _list_constrained_values(yardstick, episodes, controller):
+        chance = math.sqrt(1 + constraint.test_episodes / len(values))  # in standard errors of the test
+        if constraint.measure_violation(float(values.mean()), float(values.std()), USUAL_ERRORS * (1 + chance)):
+            return True
+    return False
+
+
+def _list_constrained_values(
+    yardstick: Yardstick, episodes: Sequence[PlayedEpisode], controller: Sequence[PlayedEpisode]
+) -> Iterator[tuple[Constraint, np.ndarray]]:
     for constraint in yardstick.constraints:
         values = np.array(list_values(constraint.metric, episodes) or [math.nan])
         pairs = [list_values(constraint.metric, pair) for pair in zip(episodes, controller, strict=False)]
@@ -159,5 +179,4 @@ def measure_violation(
                 test_episodes=yardstick.test_scenarios or constraint.test_episodes,
             )
             values = own - other + constraint.limit
-        violation += constraint.measure_violation(float(values.mean()), float(values.std()))
-    return violation
+        yield constraint, values

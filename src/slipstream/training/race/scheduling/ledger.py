@@ -76,7 +76,7 @@ class BestCheckpoint:
         core_seconds: of its training.
         summary: its trial's at that time.
         is_delivered: False while its files are being copied.
-        violation, is_worse_unchanged: see `Validated`.
+        violation, is_worse_unchanged, is_near_limit: see `Validated`.
     """
 
     returns: Returns = field(default_factory=list)
@@ -85,6 +85,7 @@ class BestCheckpoint:
     is_delivered: bool = True
     violation: float = 0.0
     is_worse_unchanged: bool = False
+    is_near_limit: bool = False
 
 
 @dataclass

@@ -128,6 +128,7 @@ class Validated:
         is_solved: the trial has met the user's target.
         is_base_feasible: the controller of `base` has played, and meets the constraints.
         is_worse_unchanged: than the controller, in each episode of `robust` that has no perturbation.
+        is_near_limit: it seems feasible, but by so little that the test may not confirm it.
         verdict_seconds: the time that the verdict would need for this policy.
         rules, rule_seconds: the scores of the user's players, and the further time that they took.
         violation: of the constraints; 0 for a feasible policy, and 0.5 at twice a limit.
@@ -150,6 +151,7 @@ class Validated:
     base_returns: Returns = field(default_factory=list)
     is_base_feasible: bool = False
     is_worse_unchanged: bool = False
+    is_near_limit: bool = False
 
 
 @dataclass(frozen=True)

@@ -135,6 +135,7 @@ class Scheduler:
             if len(event.returns) >= len(ledger.best_checkpoint.returns):
                 ledger.best_checkpoint.violation = event.violation
                 ledger.best_checkpoint.is_worse_unchanged = event.is_worse_unchanged
+                ledger.best_checkpoint.is_near_limit = event.is_near_limit
             ledger.best_checkpoint.returns = max(event.returns, ledger.best_checkpoint.returns, key=len)
             if ledger.bracket is not None and not ledger.best_checkpoint.violation:  # else no bracket is futile
                 ledger.bracket.first_returns = ledger.best_checkpoint.returns
@@ -154,6 +155,7 @@ class Scheduler:
                 is_delivered=False,
                 violation=event.violation,
                 is_worse_unchanged=event.is_worse_unchanged,
+                is_near_limit=event.is_near_limit,
             )
             self.must_deliver = True
             self.timetable.end = min(self.timetable.end, ledger.seconds - event.verdict_seconds)

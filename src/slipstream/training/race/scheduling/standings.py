@@ -15,6 +15,7 @@ TOLERANCE = 0.5  # standard errors, within which two checkpoints count as equal
 LEADING_FAMILIES = 2
 PASSING_VIOLATION = 0.5  # a multiplier oscillates around its limit, so less does not cost a trial its further training
 NEAR_LIMIT = 0.3  # a violation that the margin of a limit can explain alone
+SAFETY_PRICE = 0.5  # standard deviations of the return, which a safe distance from the limits may cost
 FAR_FRACTION = 0.8  # of the controller's mean return, by which a trial is far behind
 FAR_DEVIATIONS = 3.0  # and of its standard deviation
 CLOSING_GAINS = 2.0  # such a trial is closing if so many times its last gain would reach the controller
@@ -59,9 +60,24 @@ def is_new_best_checkpoint(ledger: Ledger, event: Validated) -> bool:
             return best.is_worse_unchanged
     if _would_lose_a_win(ledger, event.returns):
         return False
+    if event.is_near_limit != best.is_near_limit:
+        safe, near = (best.returns, event.returns) if event.is_near_limit else (event.returns, best.returns)
+        if _is_safety_cheap(ledger, safe, near):
+            return best.is_near_limit
     is_preferred = trial is holder or event.is_solved or trial.core_seconds > LONGER_TRAINING * best.core_seconds
     burden = 0 if event.is_solved else compare_burdens(trial.burdens, holder.burdens)
     return beats_best_checkpoint(event.returns, best.returns, is_preferred, burden)
+
+
+def _is_safety_cheap(ledger: Ledger, safe: Returns, near: Returns) -> bool:
+    """A policy that the test cannot call feasible is not delivered, so a little return is worth a safe distance."""
+    pairs = _list_pairs(near, safe)
+    if len(pairs) < 2 or safe.count(None) > near.count(None):
+        return False
+    if _may_beat_base(ledger, near, 0.0) and not _may_beat_base(ledger, safe, 0.0):
+        return False
+    deviation = math.sqrt(_compute_variance([value for value, _ in pairs]))
+    return fmean(first - second for first, second in pairs) <= SAFETY_PRICE * deviation
 
 
 def _would_lose_a_win(ledger: Ledger, challenger: Returns) -> bool:
