@@ -70,19 +70,30 @@ class Slowed(gym.Wrapper):
 
 
 class TrainingClock:
-    """A callback that lets each step of training take `seconds` more, whatever the environment and its node."""
+    """A callback that lets each step of training take `seconds` more, whatever the environment and its node.
+
+    The workers step on in real time while the parent polls and stops them, and a faster CPU makes more such steps. So
+    an update advances the clock only up to the deadline, and beyond it only if the run has ignored that deadline.
+    """
 
     def __init__(self, seconds: float) -> None:
         self.seconds = seconds
         self.steps: dict[Path, int] = {}  # of each trial
+        self.passed: dict[Path, float] = {}  # the deadline that an update has reached
         self.lock = threading.Lock()
 
     def on_update(self, progress: Any) -> None:
-        place = progress.context.directory
+        context = progress.context
+        place = context.directory
         with self.lock:
-            before = self.steps.get(place, progress.context.first_step)
+            before = self.steps.get(place, context.first_step)
             self.steps[place] = progress.steps
-            _find_lead()[0] += self.seconds * max(0, progress.steps - before)
+            seconds = self.seconds * max(0, progress.steps - before)
+            left = context.deadline - read_step_clock()
+            is_ignored = self.passed.get(place) == context.deadline and context.ended is None
+            _find_lead()[0] += seconds if is_ignored else min(seconds, max(0.0, left))
+            if seconds >= left:
+                self.passed[place] = context.deadline
 
 
 replace_clock(read_step_clock)
