@@ -11,10 +11,12 @@ import pytest
 from weeks import Plant, list_weeks
 
 import slipstream as ss
+from slipstream.assembly.training_data import mark_training_scenarios
 from slipstream.config.files import run_from_dict
 from slipstream.config.scenarios.lists import Scenario
-from slipstream.config.scenarios.marks import mark_scenarios
+from slipstream.config.scenarios.marks import MarkedScenario, mark_scenarios
 from slipstream.config.scenarios.omissions import Candidates, list_candidates
+from slipstream.config.scenarios.repeats import find_repeated_scenario
 from slipstream.config.user_code.user_objects import UserObjects
 from slipstream.evaluation.seen_data import is_test_seen, number_listed_units
 from slipstream.verdict.statistics.claims import SEEN
@@ -61,7 +63,7 @@ def resonate(obs: Any) -> Any:
         ([{"week": 1}, {"week": 2}], [{"week": 5, "load": 1}, {"week": 2.0, "load": 1}], [([1], 1)]),
         ([{"week": 1, "load": 1}, {"week": 1, "load": 2}], [{"week": 1}], [([0], 2)]),
         ([{"week": 1, "load": 1}], [{"week": 1, "days": 7}], [([0], 1)]),
-        ([{"week": 1}, {"week": 2}], [{"week": 1, "load": 2}, {"week": 2, "load": 2}], [([0], 1)]),
+        ([{"week": 1}, {"week": 2}], [{"week": 1, "load": 2}, {"week": 2, "load": 2}], [([0], 1), ([1], 1)]),
         ([{"week": 1}, {"week": 2}], [{"storm": "a"}, {"storm": "b"}], [([0, 1], 2)]),
         ([{"week": 1, "load": 1}], [{"week": 1, "load": 2}], []),
         ([{}], [{"week": 1}], []),
@@ -104,6 +106,32 @@ def test_two_spellings_in_one_list_are_one_unit(other: dict[str, Any]) -> None:
     assert number_listed_units(run, UserObjects(), "test") == {"a": 0, "b": 1, "c": 0}
 
 
+@pytest.mark.parametrize(
+    ("listed", "units"),
+    [
+        ([{"week": 1}, {"week": 2}, {"week": 1, "load": 1}, {"week": 3, "load": 1}], [0, 1, 0, 3]),
+        ([{"week": 1, "load": 1}, {"week": 1, "days": 7}, {"week": 1}, {"week": 2}], [0, 0, 0, 3]),
+        ([{"site": 1}, {"site": 1, "week": 1}, {"site": 1, "week": 2}], [0, 0, 2]),
+        ([{}, {"week": 1}, {"storm": 2}], [0, 1, 2]),
+    ],
+)
+def test_a_week_with_and_without_an_option_is_one_unit(listed: list[Any], units: list[int]) -> None:
+    named = [{"name": str(position), "options": each} for position, each in enumerate(listed)]
+    run = run_from_dict({"env": "weeks:Plant", "scenarios": {"test": named}})
+    assert list(number_listed_units(run, UserObjects(), "test").values()) == units
+
+
+@pytest.mark.parametrize(
+    ("tested", "is_repeated"),
+    [({"week": 1}, True), ({"week": 2, "days": 7}, True), ({"week": 3}, False), ({"week": 1, "load": 2}, False)],
+)
+def test_a_policy_file_knows_a_week_without_the_constants_of_training(tested: Any, is_repeated: bool) -> None:
+    trained = [{"name": str(week), "options": {"week": week, "load": 1, "days": 7}} for week in (1, 2)]
+    marks = mark_training_scenarios(run_from_dict({"scenarios": {"train": trained}}), UserObjects(), None, None)
+    seen = [MarkedScenario("", seed, mark=mark, labels=labels) for mark, seed, labels in marks]
+    assert bool(find_repeated_scenario([Scenario("own", options=tested)], {}, seen, {})) == is_repeated
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("trained", "tested", "options", "name"),
@@ -111,6 +139,8 @@ def test_two_spellings_in_one_list_are_one_unit(other: dict[str, Any]) -> None:
         (WEEKS, add_options(list_weeks(3, 9), load=1), {}, "week 3"),
         (add_options(WEEKS, load=1), list_weeks(3, 9), {"backend": "thread"}, "week 3"),
         (WEEKS, add_options(list_weeks(3, 9), last_week=4), {}, "week 3"),
+        (WEEKS, add_options(list_weeks(0, 9), last_week=4), {}, "week 3"),
+        (add_options(WEEKS, last_week=3), list_weeks(0, 9), {}, "week 2"),
         (WEEKS, add_options(list_weeks(3, 9), load=2), {"exclusive": True}, "week 3"),
         (WEEKS, add_options(list_weeks(3, 9), load=1), {"env": UnseededPlant}, "week 3"),
         (WEEKS, [*list_weeks(7, 9), NOMINAL], {}, "nominal"),

@@ -2,24 +2,24 @@
 
 from __future__ import annotations
 
-import copy
 from collections.abc import Generator, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
+from itertools import islice
 from typing import Any, NamedTuple
 
 from slipstream.config.run import Run
 from slipstream.config.scenarios.lists import Scenario, Split, identify_value, list_scenarios
 from slipstream.config.scenarios.omissions import Candidates, list_candidates
 from slipstream.config.scenarios.repeats import find_repeated_scenario
-from slipstream.config.user_code.argument_values import are_same, copy_argument
+from slipstream.config.user_code.argument_values import are_same
 from slipstream.config.user_code.user_objects import UserObjects
 from slipstream.config.values import Json
 from slipstream.envs.batches.reset_modes import keep_global_generators
-from slipstream.envs.core.failures import HEARTBEAT
 from slipstream.errors import USER_ERRORS, RunFailed
 from slipstream.evaluation.finished.layout import lay_out_test
+from slipstream.evaluation.play.random_episode import play_randomly
 from slipstream.evaluation.play.scheduler import Scheduler
 from slipstream.evaluation.players.opponents import Opponents
 from slipstream.policies.environments import exists_once
@@ -78,8 +78,8 @@ def _find_first_match(scheduler: Scheduler, groups: Sequence[Candidates]) -> Gen
 
 
 def _does_seed_repeat(env: Any, options: Json) -> bool:
-    first = _play_randomly(env, 0, SHORT_STEPS, options)
-    return first == _play_randomly(env, 0, SHORT_STEPS, options)
+    first = _identify_episode(env, 0, SHORT_STEPS, options)
+    return first == _identify_episode(env, 0, SHORT_STEPS, options)
 
 
 def _compare_episodes(env: Any, own: dict[int, Json], others: Sequence[Json], max_steps: int) -> Match | None:
@@ -88,7 +88,7 @@ def _compare_episodes(env: Any, own: dict[int, Json], others: Sequence[Json], ma
     own_courses = dict.fromkeys(own, "")
     their_courses = dict.fromkeys(theirs, "")
     for seed, steps in enumerate(EPISODE_STEPS):
-        play = partial(_play_randomly, env, seed, min(steps, max_steps))
+        play = partial(_identify_episode, env, seed, min(steps, max_steps))
         their_courses = {key: course + play(theirs[key]) for key, course in their_courses.items()}
         own_courses = {key: course + play(own[key]) for key, course in own_courses.items()}
         shared = set(own_courses.values()) & set(their_courses.values())
@@ -98,17 +98,10 @@ def _compare_episodes(env: Any, own: dict[int, Json], others: Sequence[Json], ma
     return next((Match(position, by_course[course]) for position, course in own_courses.items()), None)
 
 
-def _play_randomly(env: Any, seed: int, steps: int, options: Json) -> str:
+def _identify_episode(env: Any, seed: int, steps: int, options: Json) -> str:
     """Return a checksum of an episode until an error. `info` is left out, as it may repeat the options."""
     checksums = []
     with suppress(*USER_ERRORS), keep_global_generators():
-        actions = copy.deepcopy(env.action_space)
-        actions.seed(seed)
-        checksums.append(identify_value(env.reset_with_options(seed, copy_argument(options))[0]))
-        for _ in range(steps):
-            HEARTBEAT.get()()
-            observation, reward, is_terminated, is_truncated, _ = env.step(actions.sample())
-            checksums.append(identify_value([observation, reward]))
-            if is_terminated or is_truncated:
-                break
+        for step in islice(play_randomly(env, seed, options), steps + 1):
+            checksums.append(identify_value(list(step[:2])))  # noqa: PERF401 (those before an error count)
     return identify_value(checksums)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import time
 import weakref
 from collections.abc import Generator, Iterator
@@ -17,10 +16,11 @@ from slipstream.assembly.metrics import make_meter
 from slipstream.config.scenarios.lists import list_scenarios
 from slipstream.config.user_code.argument_values import are_same, copy_argument
 from slipstream.envs.batches.reset_modes import keep_global_generators
-from slipstream.envs.core.failures import HEARTBEAT, Stopped
+from slipstream.envs.core.failures import Stopped
 from slipstream.envs.core.layers import list_layers
 from slipstream.envs.identity.reachable import Reachable
 from slipstream.errors import USER_ERRORS, ConfigError, SlipstreamError, convert_exit, format_one_line, nearest
+from slipstream.evaluation.play.random_episode import play_randomly
 from slipstream.evaluation.play.scheduler import Scheduler
 from slipstream.policies.environments import exists_once
 
@@ -154,13 +154,11 @@ def _may_have_effect(env: Any, seed: int, options: dict[str, Any], key: str) -> 
 def _play_episode(env: Any, seed: int, options: dict[str, Any]) -> list[object] | None:
     """Return all that random actions bring; None if it fails, or takes too long."""
     deadline = time.monotonic() + PLAY_SECONDS
+    course: list[object] = []
     with suppress(*USER_ERRORS), keep_global_generators():
-        actions = copy.deepcopy(env.action_space)
-        actions.seed(0)
-        course = [copy_argument(env.reset_with_options(seed, copy_argument(options))[0])]
-        while time.monotonic() < deadline:
-            HEARTBEAT.get()()
-            course.append(copy_argument(step := env.step(actions.sample())))
-            if step[2] or step[3]:
-                return course
+        for step in play_randomly(env, seed, options):
+            if time.monotonic() > deadline:
+                return None
+            course.append(copy_argument(step))
+        return course
     return None

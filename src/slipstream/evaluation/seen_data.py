@@ -19,6 +19,7 @@ from slipstream.config.scenarios.lists import (
     list_played_scenarios,
     list_scenarios,
 )
+from slipstream.config.scenarios.omissions import merge_units
 from slipstream.config.scenarios.repeats import find_repeated_scenario, identify_data, number_units
 from slipstream.config.user_code.user_objects import UserObjects
 from slipstream.config.values import Json
@@ -69,7 +70,9 @@ def number_listed_units(run: Run, objects: UserObjects, split: Split = "train") 
     if len(scenarios) < 2:
         return {}
     env_kwargs = run.env_kwargs | (run.evaluate_env_kwargs if split == "test" else {})
-    return number_units(scenarios, env_kwargs, _read_defaults(run, objects))
+    defaults = _read_defaults(run, objects)
+    whole = [replace(each, env_kwargs=env_kwargs | each.env_kwargs) for each in scenarios]
+    return merge_units(number_units(scenarios, env_kwargs, defaults), whole, defaults)
 
 
 class _ComparedTest(NamedTuple):

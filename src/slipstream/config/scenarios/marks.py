@@ -6,7 +6,7 @@ import os
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from hashlib import blake2b
 
 from slipstream.config.protection.private_values import SUGGESTS_SECRET, URL, is_private, list_private_parts
@@ -43,6 +43,21 @@ def mark_scenarios(scenarios: Sequence[Scenario]) -> list[MarkedScenario]:
         if contents != texts and len(contents) == len(texts):  # there are fewer if all files have one content
             marked.append(MarkedScenario("", scenario.seed, mark=mark, labels=contents))
     return marked
+
+
+def list_shorter_spellings(scenarios: Sequence[Scenario]) -> list[list[Scenario]]:
+    """Return a list without each public option that is constant in it, and without all, as they may be defaults."""
+    options = [{name: identify_value(value) for name, value in each.options.items()} for each in scenarios]
+    if all(each == options[0] for each in options):
+        return []
+    public = [name for name, value in scenarios[0].options.items() if not is_private(value, str(name))]
+    constant = [name for name in public if all(each.get(name) == options[0][name] for each in options)]
+    omissions = dict.fromkeys([*((name,) for name in constant), tuple(constant)])
+    return [[_omit_options(each, names) for each in scenarios] for names in omissions if names]
+
+
+def _omit_options(scenario: Scenario, names: Sequence[str]) -> Scenario:
+    return replace(scenario, options={name: value for name, value in scenario.options.items() if name not in names})
 
 
 def list_arguments(scenario: Scenario) -> list[tuple[str, object]]:

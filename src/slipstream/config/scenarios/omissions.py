@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from itertools import chain
+from itertools import combinations, product
 from typing import NamedTuple
 
 from slipstream.config.scenarios.lists import Scenario
@@ -15,6 +15,7 @@ from slipstream.config.values import Json
 
 CONSTRUCTOR = None  # the key of all `env_kwargs` among a scenario's checksums
 Checksums = dict[str | None, str]
+NamedGroup = tuple[frozenset[str | None], dict[int, Checksums]]  # the scenarios that give these names, by position
 
 
 class Candidates(NamedTuple):
@@ -32,23 +33,31 @@ class Candidates(NamedTuple):
 
 
 def list_candidates(tested: Sequence[Scenario], seen: Sequence[Scenario], defaults: Json) -> list[Candidates]:
-    """List one group for each set of unshared values, as a default holds for every scenario.
-
-    All scenarios have all their arguments.
-    """
+    """List every group, as a default may depend on other options. All scenarios have all their arguments."""
     plain = [each for each in seen if not isinstance(each, MarkedScenario)]
     marked = [each for each in seen if isinstance(each, MarkedScenario)]
-    distinct: dict[object, Candidates] = {}
-    for group in chain(_match_values(tested, plain, defaults), _match_marks(tested, marked, defaults)):
-        own = [tested[position].options for position in group.positions]
-        key = _identify_unshared(own, group.others[0]), _identify_unshared(group.others, own[0])
-        distinct.setdefault(key, group)
-    return list(distinct.values())
+    return [*_match_values(tested, plain, defaults), *_match_marks(tested, marked, defaults)]
 
 
-def _identify_unshared(listed: Sequence[Json], other: Json) -> frozenset[str]:
-    unshared = ({name: value for name, value in options.items() if name not in other} for options in listed)
-    return frozenset(identify_data(Scenario("", options=each), {}, {}) for each in unshared)
+def merge_units(units: dict[str, int], scenarios: Sequence[Scenario], defaults: Json) -> dict[str, int]:
+    """Give one number to two entries of a list that share an option, and differ only in omitted ones.
+
+    They are one scenario or variants of one, and so not independent. Only one of several variants can be the default.
+    """
+    if len({frozenset(each.options) for each in scenarios}) == 1:
+        return units
+    merged = dict(units)
+    members: dict[int, list[str]] = defaultdict(list)
+    for name, unit in units.items():
+        members[unit].append(name)
+    for first, second in combinations(_group_by_names(scenarios, defaults).items(), 2):
+        for positions, others, has_shared_option in _match_groups(first, second):
+            if has_shared_option:
+                kept, dropped = (members[merged[scenarios[each[0]].name]] for each in (positions, others))
+                if kept is not dropped:
+                    merged |= dict.fromkeys(dropped, merged[kept[0]])
+                    kept += dropped
+    return merged
 
 
 def _match_values(tested: Sequence[Scenario], seen: Sequence[Scenario], defaults: Json) -> Iterator[Candidates]:
@@ -56,16 +65,20 @@ def _match_values(tested: Sequence[Scenario], seen: Sequence[Scenario], defaults
         return
     if not any(each.options for each in seen) and not SeenScenarios(seen, defaults).has_variety:
         return  # training is that of an environment without a list
-    seen_groups = _group_by_names(seen, defaults)
-    for names, own in _group_by_names(tested, defaults).items():
-        for other_names, others in seen_groups.items():
-            if names == other_names:
-                continue
-            shared = list(names & other_names)
-            matches = _group_by_values(others, shared)
-            for values, positions in _group_by_values(own, shared).items():
-                if values in matches:
-                    yield Candidates(positions, [seen[each].options for each in matches[values]], len(shared) > 1)
+    for own, other in product(_group_by_names(tested, defaults).items(), _group_by_names(seen, defaults).items()):
+        for positions, others, has_shared_option in _match_groups(own, other):
+            yield Candidates(positions, [seen[each].options for each in others], has_shared_option)
+
+
+def _match_groups(first: NamedGroup, second: NamedGroup) -> Iterator[tuple[list[int], list[int], bool]]:
+    """Yield the positions on both sides that agree in the shared names, and whether an option is among those."""
+    if first[0] == second[0]:
+        return
+    shared = list(first[0] & second[0])
+    matches = _group_by_values(second[1], shared)
+    for values, positions in _group_by_values(first[1], shared).items():
+        if values in matches:
+            yield positions, matches[values], len(shared) > 1
 
 
 def _group_by_values(scenarios: dict[int, Checksums], names: Sequence[str | None]) -> dict[object, list[int]]:

@@ -59,7 +59,7 @@ def _list_warnings(run: Run, objects: UserObjects) -> list[str]:
     if 0 < len(set(number_listed_units(run, objects, "test").values())) < MIN_EPISODES:
         found.append(
             f"scenarios: a test of fewer than {MIN_EPISODES} calls no policy better or feasible; those that differ "
-            "only in their seeds count as one"
+            "only in their seeds, or in an option that one omits, count as one"
         )
     refuse_overridden_arguments("evaluate_env_kwargs", run.evaluate_env_kwargs, tested, is_given=True)
     if run.constraints and run.time_limit:
