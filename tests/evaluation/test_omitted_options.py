@@ -11,10 +11,9 @@ import pytest
 from weeks import Plant, list_weeks
 
 import slipstream as ss
-from slipstream.assembly.training_data import mark_training_scenarios
 from slipstream.config.files import run_from_dict
 from slipstream.config.scenarios.lists import Scenario
-from slipstream.config.scenarios.marks import MarkedScenario, mark_scenarios
+from slipstream.config.scenarios.marks import mark_scenarios
 from slipstream.config.scenarios.omissions import Candidates, list_candidates
 from slipstream.config.scenarios.repeats import find_repeated_scenario
 from slipstream.config.user_code.user_objects import UserObjects
@@ -112,24 +111,41 @@ def test_two_spellings_in_one_list_are_one_unit(other: dict[str, Any]) -> None:
         ([{"week": 1}, {"week": 2}, {"week": 1, "load": 1}, {"week": 3, "load": 1}], [0, 1, 0, 3]),
         ([{"week": 1, "load": 1}, {"week": 1, "days": 7}, {"week": 1}, {"week": 2}], [0, 0, 0, 3]),
         ([{"site": 1}, {"site": 1, "week": 1}, {"site": 1, "week": 2}], [0, 0, 2]),
-        ([{}, {"week": 1}, {"storm": 2}], [0, 1, 2]),
+        pytest.param([{}, {"week": 1}, {"load": 2}], [0, 1, 2], marks=pytest.mark.slow),
+        pytest.param([{}, {"week": 20}, {"week": 0}], [0, 1, 0], marks=pytest.mark.slow),
+        pytest.param([{"week": 0}, {"load": 1}, {"last_week": 1}], [0, 0, 0], marks=pytest.mark.slow),
     ],
 )
 def test_a_week_with_and_without_an_option_is_one_unit(listed: list[Any], units: list[int]) -> None:
     named = [{"name": str(position), "options": each} for position, each in enumerate(listed)]
-    run = run_from_dict({"env": "weeks:Plant", "scenarios": {"test": named}})
+    run = run_from_dict({"env": f"{__file__}:LoadedPlant", "workers": 1, "scenarios": {"test": named}})
     assert list(number_listed_units(run, UserObjects(), "test").values()) == units
 
 
 @pytest.mark.parametrize(
-    ("tested", "is_repeated"),
-    [({"week": 1}, True), ({"week": 2, "days": 7}, True), ({"week": 3}, False), ({"week": 1, "load": 2}, False)],
+    ("options", "env_kwargs", "is_repeated"),
+    [
+        ({"week": 1}, {}, True),
+        ({"week": 2, "start": 14}, {"size": 1}, True),
+        ({"week": 3}, {}, True),
+        ({"week": 4}, {}, False),
+        ({"week": 1, "load": 2}, {}, False),
+        ({"week": 1, "load": "a text"}, {}, False),
+        ({"week": 1}, {"size": 2}, False),
+        ({"week": 5}, {}, False),
+    ],
 )
-def test_a_policy_file_knows_a_week_without_the_constants_of_training(tested: Any, is_repeated: bool) -> None:
-    trained = [{"name": str(week), "options": {"week": week, "load": 1, "days": 7}} for week in (1, 2)]
-    marks = mark_training_scenarios(run_from_dict({"scenarios": {"train": trained}}), UserObjects(), None, None)
-    seen = [MarkedScenario("", seed, mark=mark, labels=labels) for mark, seed, labels in marks]
-    assert bool(find_repeated_scenario([Scenario("own", options=tested)], {}, seen, {})) == is_repeated
+def test_marks_know_a_week_that_omits_options_of_training(options: Any, env_kwargs: Any, is_repeated: bool) -> None:
+    trained = [Scenario("", None, {"week": week, "load": 1, "start": 7 * week}, {"size": 1}) for week in (1, 2)]
+    trained += [Scenario("", options={"week": 3}), Scenario("", None, {"week": 5}, {"size": 2})]
+    tested = [Scenario("own", None, options, env_kwargs)]
+    assert bool(find_repeated_scenario(tested, {}, mark_scenarios(trained), {"size": 1})) == is_repeated
+
+
+def test_marks_show_several_added_options_beside_an_omitted_one() -> None:
+    marked = mark_scenarios([Scenario("", options={"week": week, "start": 7 * week}) for week in (1, 2)])
+    tested = [Scenario("", options={"week": week, "load": 1, "days": 7}) for week in (9, 2)]
+    assert list_candidates(tested, marked, {}) == [Candidates([1], [{"week": 2}], True)]
 
 
 @pytest.mark.slow
@@ -172,3 +188,20 @@ def test_only_an_option_that_changes_the_episodes_gives_a_win(tmp_path: Path) ->
     file = ss.load(run).save(tmp_path / "file.safetensors")
     shutil.rmtree(run.directory)
     assert list_reasons(file) == [SEEN, ""]
+
+
+@pytest.mark.slow
+@pytest.mark.trains
+def test_no_spelling_of_a_list_gives_a_win(tmp_path: Path) -> None:
+    weeks = [{"options": {"week": week, "last_week": week + 1}} for week in range(1, 13)]
+    spellings = [{"options": each} for each in ({"week": 0}, {"load": 1}, {"last_week": 1})]
+    lists = {"train": weeks, "test": spellings}
+    with pytest.warns(UserWarning, match="a test of fewer than 3"):
+        run = ss.train(LoadedPlant, scenarios=lists, against=resonate, run=tmp_path / "run", **QUICK)
+    assert run.verdict.outcome == "undecided"
+    file = ss.load(run).save(tmp_path / "file.safetensors")
+    shutil.rmtree(run.directory)
+    variants = [{"options": each} for each in ({"week": 20, "load": 2}, {"week": 21}, {"week": 22}, {"last_week": 30})]
+    tests = [list_weeks(1, 13), list_weeks(20, 32), variants]
+    found = [ss.evaluate(file, env=LoadedPlant, scenarios=each, against=resonate) for each in tests]
+    assert [each.against.withheld for each in found] == [SEEN, "", ""]

@@ -13,7 +13,7 @@ from slipstream.config.files import run_from_dict
 from slipstream.config.request import START_FILE
 from slipstream.config.run import Run
 from slipstream.config.scenarios.lists import Scenario, list_played_scenarios
-from slipstream.config.scenarios.marks import MarkedScenario, list_shorter_spellings, mark_scenarios
+from slipstream.config.scenarios.marks import MarkedScenario, mark_scenarios
 from slipstream.config.user_code import arguments
 from slipstream.config.user_code.user_objects import UserObjects
 from slipstream.config.values import Json
@@ -108,7 +108,5 @@ def mark_training_scenarios(
     directory = _find_run(place)
     marked = [*_read_marks_of_starts(run, directory), *list_marked_scenarios(file)]
     for training in [*list_trainings([directory, run.init], objects), Training(run, objects)]:
-        played = _list_training_scenarios(training)
-        for spelling in [played, *list_shorter_spellings(played)]:
-            marked += mark_scenarios(spelling)
+        marked += mark_scenarios(_list_training_scenarios(training))
     return list(dict.fromkeys((each.mark, each.seed, each.labels) for each in marked))

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 from itertools import islice
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from slipstream.config.run import Run
 from slipstream.config.scenarios.lists import Scenario, Split, identify_value, list_scenarios
-from slipstream.config.scenarios.omissions import Candidates, list_candidates
+from slipstream.config.scenarios.omissions import Candidates, Variants, list_candidates, list_variants
 from slipstream.config.scenarios.repeats import find_repeated_scenario
 from slipstream.config.user_code.argument_values import are_same
 from slipstream.config.user_code.user_objects import UserObjects
@@ -24,6 +24,8 @@ from slipstream.evaluation.play.scheduler import Scheduler
 from slipstream.evaluation.players.opponents import Opponents
 from slipstream.policies.environments import exists_once
 
+Found = TypeVar("Found")
+Job = Callable[["_RandomPlay"], Iterator[Found]]
 SHORT_STEPS = 16
 EPISODE_STEPS = (0, SHORT_STEPS, 10_000)  # of the episodes that must all be equal; each spares most scenarios the next
 
@@ -43,17 +45,14 @@ def respell_scenarios(
     Two with a shared option count as equal if play cannot compare them, so that they give no win.
     """
     tested = list_scenarios(run, objects, split)
-    env_kwargs = run.env_kwargs | (run.evaluate_env_kwargs if split == "test" else {})
-    whole = [replace(each, env_kwargs=env_kwargs | each.env_kwargs) for each in tested]
-    groups = list_candidates(whole, seen, defaults)
+    env_kwargs = get_env_kwargs(run, split)
+    groups = list_candidates(_complete_scenarios(tested, env_kwargs), seen, defaults)
     if not groups or find_repeated_scenario(tested, env_kwargs, seen, defaults):
         return tested
     matches = [Match(each.positions[0], each.others[0]) for each in groups if each.has_shared_option]
     if not exists_once(run, objects):
-        scheduler = lay_out_test(run, objects, Opponents(run, objects), None, split=split)
-        alone = replace(scheduler, processes=1, copies=1)
         with suppress(RunFailed):
-            matches = list(alone.run_jobs([partial(_find_first_match, alone.detach(), groups)], bool))
+            matches = _run_alone(run, objects, split, partial(_find_first_match, groups))
     if not matches:
         return tested
     position, options = matches[0]
@@ -61,41 +60,96 @@ def respell_scenarios(
     return [replace(each, options=options) if are_same(each.options, own) else each for each in tested]
 
 
-def _find_first_match(scheduler: Scheduler, groups: Sequence[Candidates]) -> Generator[Match, None, None]:
-    scenarios = list_scenarios(scheduler.run, scheduler.objects)
+def pair_dependent_scenarios(run: Run, objects: UserObjects, split: Split, defaults: Json) -> list[tuple[str, str]]:
+    """Name the entries of a split's list that differ only in omitted options, and so are not independent.
+
+    Two with a shared option are one scenario or variants of one. Two without must play the same. Only one of several
+    values can be the default, so each group gives one pair.
+    """
+    scenarios = list_scenarios(run, objects, split)
+    groups = list_variants(_complete_scenarios(scenarios, get_env_kwargs(run, split)), defaults)
+    pairs = [(each.positions[0], each.others[0]) for each in groups if each.has_shared_option]
+    unrelated = [each for each in groups if not each.has_shared_option]
+    if unrelated and not exists_once(run, objects):
+        with suppress(RunFailed):
+            pairs += _run_alone(run, objects, split, partial(_pair_equal_scenarios, unrelated))
+    return [(scenarios[first].name, scenarios[second].name) for first, second in pairs]
+
+
+def get_env_kwargs(run: Run, split: Split) -> Json:
+    """Return the arguments that lie beneath those of a split's scenarios."""
+    return run.env_kwargs | (run.evaluate_env_kwargs if split == "test" else {})
+
+
+def _complete_scenarios(scenarios: Sequence[Scenario], env_kwargs: Json) -> list[Scenario]:
+    return [replace(each, env_kwargs=env_kwargs | each.env_kwargs) for each in scenarios]
+
+
+def _run_alone(run: Run, objects: UserObjects, split: Split, job: Job[Found]) -> list[Found]:
+    scheduler = lay_out_test(run, objects, Opponents(run, objects), None, split=split)
+    alone = replace(scheduler, processes=1, copies=1)
+    return list(alone.run_jobs([partial(_run_job, alone.detach(), job)], bool))
+
+
+def _run_job(scheduler: Scheduler, job: Job[Found]) -> Generator[Found, None, None]:
+    options = [each.options for each in list_scenarios(scheduler.run, scheduler.objects)]
     with closing(scheduler.open_environment(0, scheduler.derive_batch_seeds(0))) as batch:
         wrapped: Any = batch.list_copies()[0]
         env = wrapped.open_scenario.__self__  # beneath the wrappers that need a reset of their own
-        for group in groups:
-            env.open_scenario(group.positions[0])
-            own = {position: scenarios[position].options for position in group.positions}
-            if group.has_shared_option and not _does_seed_repeat(env, group.others[0]):
-                yield Match(group.positions[0], group.others[0])
-                return
-            if match := _compare_episodes(env, own, group.others, scheduler.max_steps):
-                yield match
-                return
+        yield from job(_RandomPlay(env, options, scheduler.max_steps))
+
+
+class _RandomPlay:
+    """Compares `options` by their positions, and plays no episode twice."""
+
+    def __init__(self, env: Any, options: list[Json], max_steps: int) -> None:
+        self.env = env
+        self.options = options
+        self.max_steps = max_steps
+        self.identify_course = cache(self._identify_course)
+
+    def _identify_course(self, position: int, stage: int) -> str:
+        earlier = self.identify_course(position, stage=stage - 1) if stage else ""
+        steps = min(EPISODE_STEPS[stage], self.max_steps)
+        return earlier + _identify_episode(self.env, stage, steps, self.options[position])
+
+    def add_options(self, options: Sequence[Json]) -> range:
+        """Return the positions of further ones."""
+        self.options += options
+        return range(len(self.options) - len(options), len(self.options))
+
+    def find_equal_pair(self, own: Sequence[int], others: Sequence[int]) -> tuple[int, int] | None:
+        """Play each scenario for as long as one of the other side has had the same episodes."""
+        for stage in range(len(EPISODE_STEPS)):
+            identify = partial(self.identify_course, stage=stage)
+            shared = set(map(identify, others)) & set(map(identify, own))
+            own = [each for each in own if identify(each) in shared]
+            others = [each for each in others if identify(each) in shared]
+        pairs = ((first, second) for first in own for second in others if identify(first) == identify(second))
+        return next(pairs, None)
+
+
+def _find_first_match(groups: Sequence[Candidates], play: _RandomPlay) -> Iterator[Match]:
+    for group in groups:
+        play.env.open_scenario(group.positions[0])
+        if group.has_shared_option and not _does_seed_repeat(play.env, group.others[0]):
+            yield Match(group.positions[0], group.others[0])
+            return
+        if pair := play.find_equal_pair(group.positions, play.add_options(group.others)):
+            yield Match(pair[0], play.options[pair[1]])
+            return
+
+
+def _pair_equal_scenarios(groups: Sequence[Variants], play: _RandomPlay) -> Iterator[tuple[int, int]]:
+    for group in groups:
+        play.env.open_scenario(group.positions[0])
+        if pair := play.find_equal_pair(group.positions, group.others):
+            yield pair
 
 
 def _does_seed_repeat(env: Any, options: Json) -> bool:
     first = _identify_episode(env, 0, SHORT_STEPS, options)
     return first == _identify_episode(env, 0, SHORT_STEPS, options)
-
-
-def _compare_episodes(env: Any, own: dict[int, Json], others: Sequence[Json], max_steps: int) -> Match | None:
-    """Play each scenario for as long as one of the other side has had the same episodes."""
-    theirs = dict(enumerate(others))
-    own_courses = dict.fromkeys(own, "")
-    their_courses = dict.fromkeys(theirs, "")
-    for seed, steps in enumerate(EPISODE_STEPS):
-        play = partial(_identify_episode, env, seed, min(steps, max_steps))
-        their_courses = {key: course + play(theirs[key]) for key, course in their_courses.items()}
-        own_courses = {key: course + play(own[key]) for key, course in own_courses.items()}
-        shared = set(own_courses.values()) & set(their_courses.values())
-        own_courses = {key: course for key, course in own_courses.items() if course in shared}
-        their_courses = {key: course for key, course in their_courses.items() if course in shared}
-    by_course = {course: theirs[key] for key, course in their_courses.items()}
-    return next((Match(position, by_course[course]) for position, course in own_courses.items()), None)
 
 
 def _identify_episode(env: Any, seed: int, steps: int, options: Json) -> str:

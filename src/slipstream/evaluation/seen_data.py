@@ -19,8 +19,7 @@ from slipstream.config.scenarios.lists import (
     list_played_scenarios,
     list_scenarios,
 )
-from slipstream.config.scenarios.omissions import merge_units
-from slipstream.config.scenarios.repeats import find_repeated_scenario, identify_data, number_units
+from slipstream.config.scenarios.repeats import find_repeated_scenario, identify_data, merge_units, number_units
 from slipstream.config.user_code.user_objects import UserObjects
 from slipstream.config.values import Json
 from slipstream.envs import registry
@@ -29,7 +28,7 @@ from slipstream.envs.plant_scales import list_measured_paths
 from slipstream.envs.signatures import find_parameters
 from slipstream.errors import ConfigError, abbreviate_value
 from slipstream.evaluation.finished.finished_run import FinishedRun
-from slipstream.evaluation.omitted_options import respell_scenarios
+from slipstream.evaluation.omitted_options import get_env_kwargs, pair_dependent_scenarios, respell_scenarios
 from slipstream.nets.stored import policy_file
 from slipstream.policies.policy import Policy
 from slipstream.store.delivery import read_decision
@@ -69,10 +68,9 @@ def number_listed_units(run: Run, objects: UserObjects, split: Split = "train") 
     scenarios = list_scenarios(run, objects, split)
     if len(scenarios) < 2:
         return {}
-    env_kwargs = run.env_kwargs | (run.evaluate_env_kwargs if split == "test" else {})
     defaults = _read_defaults(run, objects)
-    whole = [replace(each, env_kwargs=env_kwargs | each.env_kwargs) for each in scenarios]
-    return merge_units(number_units(scenarios, env_kwargs, defaults), whole, defaults)
+    units = number_units(scenarios, get_env_kwargs(run, split), defaults)
+    return merge_units(units, pair_dependent_scenarios(run, objects, split, defaults))
 
 
 class _ComparedTest(NamedTuple):

@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import os
 import re
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
+from functools import cached_property
 from hashlib import blake2b
 
 from slipstream.config.protection.private_values import SUGGESTS_SECRET, URL, is_private, list_private_parts
 from slipstream.config.scenarios.lists import Scenario, identify_value
+from slipstream.config.values import Json
 
 SAMPLED_BYTES = 65_536  # at each end of a file, as a list may name gigabytes
 ASSIGNED_SECRET = re.compile(rf"(?:{SUGGESTS_SECRET.pattern})\w*['\"]?\s*[=:]", re.IGNORECASE)
+Arguments = dict[str, str]  # the checksums of values by those of their names; a private value has an empty one
 Labels = dict[str, set[str]]  # by the names of arguments
 
 
@@ -21,12 +25,17 @@ Labels = dict[str, set[str]]  # by the names of arguments
 class MarkedScenario(Scenario):
     """A scenario of which only the seed and checksums are known.
 
-    `mark` is the checksum of its public values. `labels` are those of the private values that tell it from the other
-    scenarios of its list, such as its data file.
+    `mark` has the checksums of its arguments' names and public values. `labels` are those of the private values that
+    tell it from the other scenarios of its list, such as its data file.
     """
 
     mark: str = ""
     labels: tuple[str, ...] = ()
+
+    @cached_property
+    def arguments(self) -> Arguments:
+        """What `identify_arguments` has returned for it."""
+        return {name: value for name, _, value in (each.partition(":") for each in self.mark.split())}
 
 
 def mark_scenarios(scenarios: Sequence[Scenario]) -> list[MarkedScenario]:
@@ -38,26 +47,12 @@ def mark_scenarios(scenarios: Sequence[Scenario]) -> list[MarkedScenario]:
     by_text = _list_own_labels(scenarios, _identify_text)
     by_content = _list_own_labels(scenarios, _identify_content)
     for scenario, texts, contents in zip(scenarios, by_text, by_content, strict=True):
-        mark = identify_public_values(scenario)
+        arguments = identify_arguments(scenario.env_kwargs | scenario.options)
+        mark = " ".join(f"{name}:{value}" for name, value in sorted(arguments.items()))
         marked.append(MarkedScenario("", scenario.seed, mark=mark, labels=texts))
         if contents != texts and len(contents) == len(texts):  # there are fewer if all files have one content
             marked.append(MarkedScenario("", scenario.seed, mark=mark, labels=contents))
     return marked
-
-
-def list_shorter_spellings(scenarios: Sequence[Scenario]) -> list[list[Scenario]]:
-    """Return a list without each public option that is constant in it, and without all, as they may be defaults."""
-    options = [{name: identify_value(value) for name, value in each.options.items()} for each in scenarios]
-    if all(each == options[0] for each in options):
-        return []
-    public = [name for name, value in scenarios[0].options.items() if not is_private(value, str(name))]
-    constant = [name for name in public if all(each.get(name) == options[0][name] for each in options)]
-    omissions = dict.fromkeys([*((name,) for name in constant), tuple(constant)])
-    return [[_omit_options(each, names) for each in scenarios] for names in omissions if names]
-
-
-def _omit_options(scenario: Scenario, names: Sequence[str]) -> Scenario:
-    return replace(scenario, options={name: value for name, value in scenario.options.items() if name not in names})
 
 
 def list_arguments(scenario: Scenario) -> list[tuple[str, object]]:
@@ -65,10 +60,12 @@ def list_arguments(scenario: Scenario) -> list[tuple[str, object]]:
     return [(str(name), value) for each in (scenario.options, scenario.env_kwargs) for name, value in each.items()]
 
 
-def identify_public_values(scenario: Scenario) -> str:
-    """Return the `mark` of a scenario."""
-    public = {(name, identify_value(value)) for name, value in list_arguments(scenario) if not is_private(value, name)}
-    return identify_value(sorted(public))
+def identify_arguments(arguments: Json) -> Arguments:
+    """Return what may be shared of some arguments."""
+    return {
+        identify_value(str(name)): "" if is_private(value, str(name)) else identify_value(value)
+        for name, value in arguments.items()
+    }
 
 
 def list_labels(scenario: Scenario) -> set[str]:
@@ -113,3 +110,40 @@ def _identify_content(value: object) -> str:
             file.seek(max(size - SAMPLED_BYTES, 0))
             return f"{size} {blake2b(start + file.read()).hexdigest()}"
     return _identify_text(value)
+
+
+class MarkIndex:
+    """Finds the marked scenarios that agree with a scenario in all that it gives.
+
+    An option that only they give may be the default of `reset`, which no checksum shows, so it is no difference.
+    """
+
+    def __init__(self, marked: Sequence[MarkedScenario], defaults: Json) -> None:
+        self.marked = marked
+        self.defaults = identify_arguments(defaults)
+        self.tables: dict[object, dict[object, list[MarkedScenario]]] = {}
+
+    def list_matches(self, scenario: Scenario) -> list[MarkedScenario]:
+        """List those that their checksums do not tell from a scenario with all its arguments."""
+        own = self._drop_defaults(identify_arguments(scenario.env_kwargs | scenario.options))
+        public = tuple(sorted(name for name in own if own[name]))
+        key = public, frozenset(own)
+        if key not in self.tables:
+            self.tables[key] = self._make_table(*key)
+        values = tuple(own[name] for name in public)
+        labels = list_labels(scenario)
+        similar = (each for label in ("", *labels) for each in self.tables[key].get((values, label), ()))
+        return [each for each in similar if labels.issuperset(each.labels)]
+
+    def _drop_defaults(self, arguments: Arguments) -> Arguments:
+        return {name: value for name, value in arguments.items() if not value or value != self.defaults.get(name)}
+
+    def _make_table(self, public: Sequence[str], given: frozenset[str]) -> dict[object, list[MarkedScenario]]:
+        """Index them by their `public` values and first label, unless another public value is known to differ."""
+        known = (given | self.defaults.keys()).difference(public)
+        table: dict[object, list[MarkedScenario]] = defaultdict(list)
+        for each in self.marked:
+            arguments = self._drop_defaults(each.arguments)
+            if not any(arguments.get(name) for name in known):
+                table[tuple(map(arguments.get, public)), min(each.labels, default="")].append(each)
+        return table

@@ -8,8 +8,8 @@ from dataclasses import replace
 from itertools import combinations, product
 from typing import NamedTuple
 
-from slipstream.config.scenarios.lists import Scenario
-from slipstream.config.scenarios.marks import MarkedScenario
+from slipstream.config.scenarios.lists import Scenario, identify_value
+from slipstream.config.scenarios.marks import MarkedScenario, MarkIndex
 from slipstream.config.scenarios.repeats import SeenScenarios, identify_data
 from slipstream.config.values import Json
 
@@ -32,6 +32,14 @@ class Candidates(NamedTuple):
     has_shared_option: bool
 
 
+class Variants(NamedTuple):
+    """The positions of scenarios that give two different sets of options, and agree in those that both sets have."""
+
+    positions: list[int]
+    others: list[int]
+    has_shared_option: bool
+
+
 def list_candidates(tested: Sequence[Scenario], seen: Sequence[Scenario], defaults: Json) -> list[Candidates]:
     """List every group, as a default may depend on other options. All scenarios have all their arguments."""
     plain = [each for each in seen if not isinstance(each, MarkedScenario)]
@@ -39,25 +47,12 @@ def list_candidates(tested: Sequence[Scenario], seen: Sequence[Scenario], defaul
     return [*_match_values(tested, plain, defaults), *_match_marks(tested, marked, defaults)]
 
 
-def merge_units(units: dict[str, int], scenarios: Sequence[Scenario], defaults: Json) -> dict[str, int]:
-    """Give one number to two entries of a list that share an option, and differ only in omitted ones.
-
-    They are one scenario or variants of one, and so not independent. Only one of several variants can be the default.
-    """
-    if len({frozenset(each.options) for each in scenarios}) == 1:
-        return units
-    merged = dict(units)
-    members: dict[int, list[str]] = defaultdict(list)
-    for name, unit in units.items():
-        members[unit].append(name)
-    for first, second in combinations(_group_by_names(scenarios, defaults).items(), 2):
-        for positions, others, has_shared_option in _match_groups(first, second):
-            if has_shared_option:
-                kept, dropped = (members[merged[scenarios[each[0]].name]] for each in (positions, others))
-                if kept is not dropped:
-                    merged |= dict.fromkeys(dropped, merged[kept[0]])
-                    kept += dropped
-    return merged
+def list_variants(scenarios: Sequence[Scenario], defaults: Json) -> list[Variants]:
+    """List the groups within one list, whose entries have all their arguments."""
+    if len({frozenset(each.options) for each in scenarios}) < 2:
+        return []
+    groups = combinations(_group_by_names(scenarios, defaults).items(), 2)
+    return [each for first, second in groups for each in _match_groups(first, second)]
 
 
 def _match_values(tested: Sequence[Scenario], seen: Sequence[Scenario], defaults: Json) -> Iterator[Candidates]:
@@ -70,15 +65,14 @@ def _match_values(tested: Sequence[Scenario], seen: Sequence[Scenario], defaults
             yield Candidates(positions, [seen[each].options for each in others], has_shared_option)
 
 
-def _match_groups(first: NamedGroup, second: NamedGroup) -> Iterator[tuple[list[int], list[int], bool]]:
-    """Yield the positions on both sides that agree in the shared names, and whether an option is among those."""
+def _match_groups(first: NamedGroup, second: NamedGroup) -> Iterator[Variants]:
     if first[0] == second[0]:
         return
     shared = list(first[0] & second[0])
     matches = _group_by_values(second[1], shared)
     for values, positions in _group_by_values(first[1], shared).items():
         if values in matches:
-            yield positions, matches[values], len(shared) > 1
+            yield Variants(positions, matches[values], len(shared) > 1)
 
 
 def _group_by_values(scenarios: dict[int, Checksums], names: Sequence[str | None]) -> dict[object, list[int]]:
@@ -98,13 +92,16 @@ def _group_by_names(scenarios: Sequence[Scenario], defaults: Json) -> dict[froze
     return groups
 
 
-def _match_marks(tested: Sequence[Scenario], seen: Sequence[Scenario], defaults: Json) -> Iterator[Candidates]:
-    """Checksums do not show the names of options, so only one that the test adds can be found."""
-    if not seen:
-        return
-    index = SeenScenarios(seen, defaults)
-    for position, scenario in enumerate(tested):
-        for omitted in scenario.options:
-            options = {name: value for name, value in scenario.options.items() if name != omitted}
-            if (options or index.has_variety) and index.find_seeds(replace(scenario, options=options)):
+def _match_marks(tested: Sequence[Scenario], seen: Sequence[MarkedScenario], defaults: Json) -> Iterator[Candidates]:
+    """A mark cannot be played, so a scenario is compared with itself, without the options that it adds."""
+    has_variety = SeenScenarios(seen, defaults).has_variety
+    by_names: dict[frozenset[str], list[MarkedScenario]] = defaultdict(list)
+    for each in seen:
+        by_names[frozenset(each.arguments)].append(each)
+    for names, marked in by_names.items():
+        index = MarkIndex(marked, defaults)
+        for position, scenario in enumerate(tested):
+            options = {name: value for name, value in scenario.options.items() if identify_value(str(name)) in names}
+            is_added = len(options) < len(scenario.options)
+            if is_added and (options or has_variety) and index.list_matches(replace(scenario, options=options)):
                 yield Candidates([position], [options], bool(options))

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import os
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from slipstream.config.scenarios.lists import Scenario, identify_value
-from slipstream.config.scenarios.marks import MarkedScenario, identify_public_values, list_arguments, list_labels
+from slipstream.config.scenarios.marks import MarkedScenario, MarkIndex, list_arguments
 from slipstream.config.user_code.argument_values import MAX_DEPTH
 from slipstream.config.values import Json
 
@@ -54,33 +54,43 @@ def number_units(scenarios: Sequence[Scenario], env_kwargs: Json, defaults: Json
     return {each.name: numbers.setdefault(key, len(numbers)) for each, key in zip(scenarios, keys, strict=True)}
 
 
+def merge_units(units: dict[str, int], pairs: Iterable[tuple[str, str]]) -> dict[str, int]:
+    """Give both names of each pair one number."""
+    merged = dict(units)
+    members: dict[int, list[str]] = defaultdict(list)
+    for name, unit in units.items():
+        members[unit].append(name)
+    for first, second in pairs:
+        if merged[first] != merged[second]:
+            moved = members.pop(merged[second])
+            members[merged[first]] += moved
+            merged |= dict.fromkeys(moved, merged[first])
+    return merged
+
+
 class SeenScenarios:
-    """An index of scenarios by their checksums."""
+    """An index of scenarios by their checksums.
+
+    Attributes:
+        has_variety: they differ in more than their seeds, so that one without arguments is a scenario like any other.
+    """
 
     def __init__(self, seen: Sequence[Scenario], defaults: Json) -> None:
         self.defaults = defaults
         self.seeds: defaultdict[str, set[int | None]] = defaultdict(set)
-        self.marked: defaultdict[tuple[str, str], list[MarkedScenario]] = defaultdict(list)
         for each in seen:
-            if isinstance(each, MarkedScenario):
-                self.marked[each.mark, min(each.labels, default="")].append(each)
-            else:
+            if not isinstance(each, MarkedScenario):
                 self.seeds[identify_data(each, {}, defaults)].add(each.seed)
-
-    @property
-    def has_variety(self) -> bool:
-        """Whether they differ in more than their seeds, so that one without arguments is a scenario like any other."""
-        return len(self.seeds) > 1 or len(self.marked) > 1
+        marked = [each for each in seen if isinstance(each, MarkedScenario)]
+        self.marks = MarkIndex(marked, defaults)
+        self.has_variety = len(self.seeds) > 1 or len({(each.mark, each.labels) for each in marked}) > 1
 
     def find_seeds(self, scenario: Scenario) -> set[int | None]:
         """Return the seeds of those that are this scenario, or that their checksums do not tell from it."""
         seeds = self.seeds.get(identify_data(scenario, {}, self.defaults), set())
-        if not self.marked:
+        if not self.marks.marked:
             return seeds
-        marks = {identify_public_values(each) for each in (scenario, _drop_defaults(scenario, self.defaults))}
-        labels = list_labels(scenario)
-        similar = (each for mark in marks for label in ("", *labels) for each in self.marked.get((mark, label), ()))
-        return seeds | {each.seed for each in similar if labels.issuperset(each.labels)}
+        return seeds | {each.seed for each in self.marks.list_matches(scenario)}
 
 
 def find_repeated_scenario(
