@@ -23,7 +23,7 @@ from slipstream.verdict.metrics import TRAINING_ERRORS, Constraint
 
 Gains = tuple[float, float, float]  # KP, KI, KD
 GRADUAL_GAINS = 2.0, 4.0, 2.0  # for a policy that follows the multipliers with a lag
-IMMEDIATE_GAINS = 0.3, 4.0, 0.0  # for one that converges between two of their updates, and would oscillate
+IMMEDIATE_GAINS = 0.3, 4.0, 0.0  # for one that follows them almost at once, and would oscillate
 W0 = 0.03
 FIRST_INTEGRAL = 2.3  # a policy that first learns without a penalty saturates its actions
 MAX_CONTROL = 8.0  # w is then about 90
