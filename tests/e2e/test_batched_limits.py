@@ -52,23 +52,32 @@ class Gentle(PI):
 
 
 @pytest.mark.parametrize(
-    "options",
+    ("options", "seeds"),
     [
-        {"total_steps": 150_000},
-        pytest.param({"algorithm": "cmaes", "total_steps": 200_000}, marks=pytest.mark.slow),
-        pytest.param({"algorithm": "sac", "total_steps": 120_000}, marks=[pytest.mark.slow, pytest.mark.timeout(1800)]),
+        pytest.param({"total_steps": 150_000}, 1, id="ppo"),
+        pytest.param({"algorithm": "cmaes", "total_steps": 200_000}, 5, id="cmaes", marks=pytest.mark.slow),
+        pytest.param(
+            {"algorithm": "sac", "total_steps": 120_000},
+            1,
+            id="sac",
+            marks=[pytest.mark.slow, pytest.mark.timeout(1800)],
+        ),
         # The effort of its usual noise alone exceeds the limit.
-        pytest.param({"algorithm": "mbpg", "total_steps": 20_000, "algo": {"noise": 0.2}}, marks=pytest.mark.slow),
+        pytest.param(
+            {"algorithm": "mbpg", "total_steps": 20_000, "algo": {"noise": 0.2}}, 1, id="mbpg", marks=pytest.mark.slow
+        ),
     ],
-    ids=lambda options: options.get("algorithm", "ppo"),
 )
 def test_a_limit_is_learned_and_a_plain_loop_confirms_it(
-    options: dict[str, Any], tmp_path: Path, request: pytest.FixtureRequest
+    options: dict[str, Any], seeds: int, tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
+    """It judges the seed with the median effort, as a run may end too near the limit for its test to decide."""
     if "algorithm" in options:  # these learners end near the limit, which only a test of the users' size can show
         request.getfixturevalue("large_verdicts")
     env = EndingCarts if options.get("algorithm") == "sac" else MeteredCarts  # SAC's critics diverge in the other
-    run = ss.train(env, constraints={"effort": LIMIT}, run=tmp_path / "run", show="none", **options)
+    options = options | {"constraints": {"effort": LIMIT}, "show": "none"}
+    runs = [ss.train(env, seed=seed, run=tmp_path / str(seed), **options) for seed in range(seeds)]
+    run = sorted(runs, key=lambda each: each.verdict.metrics["effort"].mean)[seeds // 2]
     result = run.verdict.metrics["effort"]
     total, effort = play_alone(ss.load(ss.export(run, "policy").file))
     assert result.feasible

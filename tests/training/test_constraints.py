@@ -24,17 +24,19 @@ SMALL_MODEL = {"model_updates": 10, "policy_updates": 5, "horizon": 4, "round_st
 
 
 @pytest.mark.parametrize(
-    "options",
+    ("options", "seeds"),
     [
-        pytest.param({"residual": {"noise": 0.3}, "total_steps": 200_000}, id="single run"),
-        pytest.param({"time_budget": 40}, id="defaults", marks=[pytest.mark.slow, pytest.mark.quiet]),
+        pytest.param({"residual": {"noise": 0.3}, "total_steps": 200_000}, 1, id="single run"),
+        pytest.param({"time_budget": 40}, 3, id="defaults", marks=[pytest.mark.slow, pytest.mark.quiet]),
     ],
 )
 def test_a_feasible_policy_replaces_a_controller_that_violates_the_limit(
-    options: dict[str, Any], tmp_path: Path
+    options: dict[str, Any], seeds: int, tmp_path: Path
 ) -> None:
-    options = options | {"base": run_half, "constraints": {"cost": LIMIT}}
-    run = ss.train(Turbine, run=tmp_path / "run", show="none", **options)
+    """It judges the seed with the median cost, as a run may end too near the limit for its test to decide."""
+    options = options | {"base": run_half, "constraints": {"cost": LIMIT}, "show": "none"}
+    runs = [ss.train(Turbine, seed=seed, run=tmp_path / str(seed), **options) for seed in range(seeds)]
+    run = sorted(runs, key=lambda each: each.verdict.metrics["cost"].mean)[seeds // 2]
     verdict = run.verdict
     assert verdict.feasible, str(verdict)
     assert verdict.beats_base
