@@ -62,7 +62,7 @@ class Plant(gym.Env):
 
     def step(self, action):
         self.time += 1
-        gain = vars(read_state).get("gain", 1.0)
+        gain = vars(read_state).get("_gain", 1.0)
         return np.float32([self.np_random.random()]), gain, False, self.time == 5, self.state
 """
 SCRIPT = """
@@ -136,7 +136,7 @@ def plant(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
 @pytest.mark.slow
 @needs_fork
 def test_a_simulator_that_only_this_process_has_is_trained_and_judged_here(plant: Any, tmp_path: Path) -> None:
-    plant.read_state.gain = 3.0
+    vars(plant.read_state).update(_gain=3.0)  # which no worker gets
     with pytest.warns(UserWarning, match="other observations or rewards in a worker process"):
         run = ss.train(plant.Plant, total_steps=200, workers=2, show="none", run=tmp_path / "run")
     assert run.mean_return == run.verdict.mean == 15
@@ -152,7 +152,7 @@ PRICE = 1.0
 
 
 def act(obs):
-    return np.float32([GAIN + _gain + vars(act).get("gain", 0.0)])
+    return np.float32([GAIN + _gain + vars(act).get("gain", 0.0) + vars(act).get("_trim", 0.0)])
 
 
 def bill(env):
@@ -175,7 +175,9 @@ class Valve(gym.Env):
 @pytest.mark.slow
 @needs_fork
 @pytest.mark.filterwarnings("ignore:the same seed gives other observations")
-@pytest.mark.parametrize(("setting", "backend"), [("GAIN", "process"), ("_gain", "process"), ("gain", "thread")])
+@pytest.mark.parametrize(
+    ("setting", "backend"), [("GAIN", "process"), ("_gain", "process"), ("gain", "process"), ("_trim", "thread")]
+)
 def test_the_controller_and_the_metrics_are_judged_as_the_script_has_set_them(
     setting: str, backend: str, plant: Any, tmp_path: Path
 ) -> None:
@@ -188,6 +190,44 @@ def test_the_controller_and_the_metrics_are_judged_as_the_script_has_set_them(
     assert ss.load(run).run.backend == backend
     assert run.verdict.comparisons[0].mean == 1
     assert run.verdict.metrics["bill"].mean == 3
+
+
+SLOW_VALVE = """
+import time
+import gymnasium as gym
+import numpy as np
+
+
+class Valve(gym.Env):
+    observation_space = action_space = gym.spaces.Box(-1, 1, (1,))
+
+    def __init__(self):
+        time.sleep(0.3)
+
+    def reset(self, *, seed=None, options=None):
+        super().reset(seed=seed)
+        return np.float32([self.np_random.random()]), {}
+
+    def step(self, action):
+        return np.float32([0]), float(action[0]), True, False, {}
+"""
+SETS_GAIN = """
+import slipstream as ss, rules, valve
+
+if __name__ == "__main__":
+    rules.act.gain = 1.0
+    run = ss.train(valve.Valve, against=rules.act, total_steps=200, workers=1, copies=2, show="none", run="run")
+    assert run.verdict.comparisons[0].mean == 1
+"""
+
+
+@pytest.mark.slow
+def test_an_attribute_of_a_function_holds_in_a_slow_simulator_and_in_a_later_call(tmp_path: Path) -> None:
+    judge = "import slipstream as ss\nassert ss.judge('run', 1000, show='none').comparisons[0].mean == 1"
+    for name, source in {"rules": RULES, "valve": SLOW_VALVE, "first": SETS_GAIN, "second": judge}.items():
+        (tmp_path / f"{name}.py").write_text(source)
+    for script in ("first.py", "second.py"):
+        subprocess.run([sys.executable, script], cwd=tmp_path, check=True)
 
 
 @pytest.mark.trains

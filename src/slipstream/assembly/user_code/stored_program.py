@@ -177,7 +177,8 @@ def _set_values(program: StoredProgram, reached: ReachedCode, live: ModuleState)
     entries = program.record.get("values", {})
     is_author = program.record.get("origin") == live.origin  # so it has changed its own settings since
     for module in reached.modules.values():
-        for key, own in module_state.list_variables(module):
+        variables = [*module_state.list_variables(module), *module_state.list_absent_attributes(module, entries)]
+        for key, own in variables:
             entry = entries.get(name_setting(key))
             if entry is None:
                 continue

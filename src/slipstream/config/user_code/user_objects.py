@@ -9,7 +9,7 @@ from typing import Any
 from slipstream.config.user_code.pinned_sources import PinnedSources
 from slipstream.config.values import Json
 
-SettingKey = tuple[str, str, str]  # the module, the class (empty for the module's own) and the name
+SettingKey = tuple[str, str, str]  # the module, the class or function (empty for the module's own) and the name
 
 
 @dataclass(frozen=True)

@@ -1,4 +1,4 @@
-"""Module constants and class attributes that a script has set. A worker imports their modules afresh, and gets them."""
+"""Variables of modules, classes and functions that a script has set. A worker imports them afresh, and gets these."""
 
 from __future__ import annotations
 
@@ -69,11 +69,25 @@ def extend(state: ModuleState, things: Iterable[object]) -> ModuleState:
 
 
 def list_variables(module: ModuleType) -> Iterator[tuple[SettingKey, object]]:
-    """List those of a module and of its classes."""
-    classes = {n: c for n, c in vars(module).items() if inspect.isclass(c) and c.__module__ == module.__name__}
-    for owner, place in {"": module, **classes}.items():
+    """List those of a module, and the attributes of its classes and functions."""
+    owners = {name: each for name, each in vars(module).items() if _is_defined_in(module, each)}
+    for owner, place in {"": module, **owners}.items():
         if not isinstance(place, enum.EnumMeta):
             yield from (((module.__name__, owner, name), value) for name, value in list(vars(place).items()))
+
+
+def list_absent_attributes(module: ModuleType, names: Iterable[str]) -> Iterator[tuple[SettingKey, object]]:
+    """List those of the dotted `names` that a program had added to a module's classes or functions, with `...`."""
+    for name in names:
+        place, _, attribute = name.rpartition(".")
+        module_name, _, owner = place.rpartition(".")
+        found = vars(module).get(owner)
+        if module_name == module.__name__ and _is_defined_in(module, found) and attribute not in vars(found):
+            yield (module_name, owner, attribute), ...
+
+
+def _is_defined_in(module: ModuleType, value: object) -> bool:
+    return (inspect.isclass(value) or inspect.isfunction(value)) and value.__module__ == module.__name__
 
 
 def _is_setting(name: str, value: object, is_users: bool) -> bool:
@@ -141,12 +155,12 @@ def _equals_literal(value: object, literal: object) -> bool:
 
 
 def find_owner(module: ModuleType, key: SettingKey) -> object:
-    """Return the module, or its class, that has a variable."""
+    """Return the module, or its class or function, that has a variable."""
     return vars(module)[key[1]] if key[1] else module
 
 
 def set_variable(key: SettingKey, value: object) -> object:
-    """Set a variable of an imported module, and return the value that it had."""
+    """Set a variable of an imported module, and return the value that it had. `...` stands for none."""
     owner = find_owner(importlib.import_module(key[0]), key)
     own = vars(owner).get(key[2], ...)
     if type(own) is type(value) is dict:  # other names may refer to it
@@ -154,7 +168,10 @@ def set_variable(key: SettingKey, value: object) -> object:
         own.clear()
         own.update(value)
         return before
-    setattr(owner, key[2], value)
+    if value is not ...:
+        setattr(owner, key[2], value)
+    elif own is not ...:
+        delattr(owner, key[2])
     return own
 
 
