@@ -221,6 +221,48 @@ if __name__ == "__main__":
 """
 
 
+CLOSURE = """
+import numpy as np
+
+
+def make_rule():
+    gain = 0.0
+
+    def act(obs):
+        return np.float32([gain])
+
+    def tune(value):
+        nonlocal gain
+        gain = value
+
+    return act, tune
+
+
+inner, tune = make_rule()
+
+
+def act(obs):
+    return inner(obs)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:the same seed gives other observations")
+@pytest.mark.parametrize(("role", "gain"), [("against", 1.0), ("base", 1.0), ("against", 0.0)])
+def test_a_closure_of_the_controller_holds_in_a_slow_simulator(
+    role: str, gain: float, plant: Any, tmp_path: Path
+) -> None:
+    name = f"closure_{role}_{gain:g}"
+    (tmp_path / f"{name}.py").write_text(CLOSURE)
+    (tmp_path / f"valve_{name}.py").write_text(SLOW_VALVE)
+    rules = __import__(name)
+    rules.tune(gain)
+    options = {role: rules.act, "total_steps": 200, "workers": 1, "copies": 2, "show": "none"}
+    run = ss.train(__import__(f"valve_{name}").Valve, run=tmp_path / "run", **options)
+    assert run.verdict.comparisons[0].mean == gain
+    assert (ss.load(run).run.backend == "thread") == bool(gain)
+
+
 @pytest.mark.slow
 def test_an_attribute_of_a_function_holds_in_a_slow_simulator_and_in_a_later_call(tmp_path: Path) -> None:
     judge = "import slipstream as ss\nassert ss.judge('run', 1000, show='none').comparisons[0].mean == 1"

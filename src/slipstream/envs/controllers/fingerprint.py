@@ -47,6 +47,20 @@ def compute_controller_fingerprint(controller: Any, is_wide: bool = False) -> st
     return hash_contents([code, settings, _summarize_value(given, state, is_wide)])
 
 
+def identify_hidden_settings(controller: Any) -> str:
+    """Return a checksum of the closures and attributes of a controller's functions, which an import sets anew."""
+    functions = list(filter(inspect.isfunction, _list_definitions(_find_owner(controller)[1], is_wide=True)))
+    state = {name for function in functions for name in _list_changed_names(function.__code__)}
+    settings = set()
+    for function in functions:
+        variables = dict(vars(function))
+        with suppress(ValueError):  # a variable that has no value yet
+            variables |= inspect.getclosurevars(function).nonlocals
+        if summary := _summarize_value(variables, state, is_wide=True):
+            settings.add(repr(summary))
+    return hash_contents(sorted(settings))
+
+
 def list_unread_parameters(controller: Any) -> set[str]:
     """List the names that a controller's functions have as parameters, and that none of them reads."""
     codes = [each.__code__ for each in _list_definitions(_find_owner(controller)[1]) if inspect.isfunction(each)]
