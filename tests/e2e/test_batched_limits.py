@@ -79,7 +79,7 @@ def test_a_limit_is_learned_and_a_plain_loop_confirms_it(
     runs = [ss.train(env, seed=seed, run=tmp_path / str(seed), **options) for seed in range(seeds)]
     run = sorted(runs, key=lambda each: each.verdict.metrics["effort"].mean)[seeds // 2]
     result = run.verdict.metrics["effort"]
-    total, effort = play_alone(ss.load(ss.export(run, "policy").file))
+    total, effort = play_alone(ss.load(ss.export(run, "policy").file), episodes=2_000)  # 200 err by about 6 %
     assert result.feasible
     assert LIMIT / 3 < effort < LIMIT
     assert effort == pytest.approx(result.mean, rel=0.25)
