@@ -225,15 +225,24 @@ CLOSURE = """
 import numpy as np
 
 
-def make_rule():
+class Settings:
     gain = 0.0
 
-    def act(obs):
-        return np.float32([gain])
 
-    def tune(value):
+def make_rule():
+    gain = 0.0
+    table = {"gain": 0.0}
+    settings = Settings()
+
+    def act(obs):
+        return np.float32([gain + table["gain"] + settings.gain])
+
+    def tune(place):
         nonlocal gain
-        gain = value
+        gain = float(place == "number")
+        table["gain"] = float(place == "entry")
+        if place == "attribute":
+            settings.gain = 1.0
 
     return act, tune
 
@@ -248,19 +257,21 @@ def act(obs):
 
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:the same seed gives other observations")
-@pytest.mark.parametrize(("role", "gain"), [("against", 1.0), ("base", 1.0), ("against", 0.0)])
+@pytest.mark.parametrize(
+    ("role", "place"), [("against", "number"), ("base", "entry"), ("against", "attribute"), ("against", "")]
+)
 def test_a_closure_of_the_controller_holds_in_a_slow_simulator(
-    role: str, gain: float, plant: Any, tmp_path: Path
+    role: str, place: str, plant: Any, tmp_path: Path
 ) -> None:
-    name = f"closure_{role}_{gain:g}"
+    name = f"closure_{role}_{place}"
     (tmp_path / f"{name}.py").write_text(CLOSURE)
     (tmp_path / f"valve_{name}.py").write_text(SLOW_VALVE)
     rules = __import__(name)
-    rules.tune(gain)
+    rules.tune(place)
     options = {role: rules.act, "total_steps": 200, "workers": 1, "copies": 2, "show": "none"}
     run = ss.train(__import__(f"valve_{name}").Valve, run=tmp_path / "run", **options)
-    assert run.verdict.comparisons[0].mean == gain
-    assert (ss.load(run).run.backend == "thread") == bool(gain)
+    assert run.verdict.comparisons[0].mean == bool(place)
+    assert (ss.load(run).run.backend == "thread") == bool(place)
 
 
 @pytest.mark.slow

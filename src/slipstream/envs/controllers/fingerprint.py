@@ -21,6 +21,7 @@ from typing import Any
 import gymnasium
 import numpy as np
 
+from slipstream.config.user_code.script import SCRIPT_MODULES
 from slipstream.envs.identity.fingerprint import LIBRARIES, hash_contents, summarize_code
 from slipstream.envs.identity.user_modules import is_users_module
 
@@ -48,7 +49,7 @@ def compute_controller_fingerprint(controller: Any, is_wide: bool = False) -> st
 
 
 def identify_hidden_settings(controller: Any) -> str:
-    """Return a checksum of the closures and attributes of a controller's functions, which an import sets anew."""
+    """Return a checksum of the closures and attributes of a controller's functions, which a worker's import resets."""
     functions = list(filter(inspect.isfunction, _list_definitions(_find_owner(controller)[1], is_wide=True)))
     state = {name for function in functions for name in _list_changed_names(function.__code__)}
     settings = set()
@@ -56,9 +57,16 @@ def identify_hidden_settings(controller: Any) -> str:
         variables = dict(vars(function))
         with suppress(ValueError):  # a variable that has no value yet
             variables |= inspect.getclosurevars(function).nonlocals
-        if summary := _summarize_value(variables, state, is_wide=True):
+        opened = {name: _open_users_object(value) for name, value in variables.items()}
+        if summary := _summarize_value(opened, state, is_wide=True):
             settings.add(repr(summary))
     return hash_contents(sorted(settings))
+
+
+def _open_users_object(value: object) -> object:
+    """Return its attributes. A class of the script counts in a worker too, which has another main module."""
+    is_users = type(value).__module__ in SCRIPT_MODULES or _is_users_helper(type(value))
+    return getattr(value, "__dict__", value) if is_users else value
 
 
 def list_unread_parameters(controller: Any) -> set[str]:
