@@ -88,6 +88,9 @@ durations: $(VENV)/.dev  # records the seconds of the tests that have last run, 
 
 evidence: evidence-learning evidence-cases  # all that CI leaves out
 
+# Some cases train for two minutes on a fast CPU, so the usual guard against a hang would fail them on a slow one.
+evidence-learning evidence-cases: export PYTEST_TIMEOUT := 1200
+
 evidence-learning: $(VENV)/.all
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 	$(PYTEST) -m "slow or not slow" benchmarks/learning
