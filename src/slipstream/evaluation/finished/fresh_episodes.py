@@ -33,6 +33,7 @@ from slipstream.evaluation.finished.finished_run import FinishedRun
 from slipstream.evaluation.finished.last_test import read_scenarios
 from slipstream.evaluation.finished.layout import (
     COMPARED,
+    MIN_BASELINE_STEPS,
     PLOTTED,
     get_step_limit,
     lay_out_test,
@@ -50,7 +51,13 @@ from slipstream.evaluation.players import plain
 from slipstream.evaluation.protocol.control import Control, run_control
 from slipstream.evaluation.protocol.scenarios import Scenarios
 from slipstream.evaluation.stress.data_walk import examine_data_walk
-from slipstream.planning.allotment import POLICY_EPISODES, allot_control_seconds, count_asked_test, count_test
+from slipstream.planning.allotment import (
+    POLICY_EPISODES,
+    TestCounts,
+    allot_control_seconds,
+    count_asked_test,
+    count_test,
+)
 from slipstream.planning.costs import Costs, Phase, TestCosts, classify_action_cost, classify_player_steps
 from slipstream.planning.timeline import Timeline
 from slipstream.store.checkpoint import SavedPolicy
@@ -199,6 +206,7 @@ class FreshEpisodes(Driver):
             deadline=read_clock() + seconds + START_SECONDS * (widest.run.backend == "process"),
             least_seconds=min(seconds, ASSURED_SECONDS),
         )
+        self.counts = TestCounts()
         self._count_episodes(seconds)
 
     def _count_width(self) -> int:
@@ -249,7 +257,9 @@ class FreshEpisodes(Driver):
     def _count_episodes(self, seconds: float) -> None:
         """Count the episodes for so much time, and make the quotas of the first rounds."""
         limits = self.limits
-        self.counts = count_test(seconds, limits.timeline.is_budget, limits.steps, self.costs)
+        counts = count_test(seconds, limits.timeline.is_budget, limits.steps, self.costs)
+        if counts.episodes:  # else a test that has begun keeps its count, though its episodes have proved longer
+            self.counts = counts
         rounds = ROUNDS if needs_several_rounds(self.finished.run, self.finished.objects) else 1
         usual = max(POLICY_EPISODES, rounds * self.test_costs.batch)
         first = min(self.counts.episodes, self.finished.listed_episodes or usual)
@@ -379,6 +389,8 @@ class FreshEpisodes(Driver):
             is_controller = rules[name].controller is not None
             return run_control(self.scheduler, name, self.quotas[name], rules.controllers, seconds, is_controller)
         steps = max(LONG_EPISODE_FACTOR * self.longest, self.counts.control_steps)
+        if self.finished.run.time_limit and self.cost_class < CostClass.EXPENSIVE:
+            steps = max(steps, MIN_BASELINE_STEPS)  # the cut episodes of training do not show how long a whole one is
         if self.test_costs.has_question or self.finished.run.evaluate_time_limit or self.limits.episodes:
             steps = max(steps, self._limit_steps(name))
         quota = replace(self.quotas[name], max_steps=steps)
