@@ -9,7 +9,6 @@ from slipstream.assembly.flat_network import AnyNetwork
 from slipstream.assembly.networks.network import magnet_update, make_flat_network, target_update
 from slipstream.assembly.normalization import make_normalizer
 from slipstream.config.metrics import list_constraints
-from slipstream.config.registry import find_algorithm
 from slipstream.config.run import Run
 from slipstream.config.user_code.user_objects import UserObjects
 from slipstream.experience.lagrangian import GRADUAL_GAINS, IMMEDIATE_GAINS, Lagrangian
@@ -31,8 +30,8 @@ class PolicyCopy:
         self.exploration_offset = self.normalizer.size  # in the statistics
         if run.constraints:
             batch_steps = run.worker_count * run.copies * run.algo.rollout_steps
-            # A greedy policy has no actor that lags behind the relabelled rewards of its replay buffer.
-            gains = IMMEDIATE_GAINS if run.has_replay and find_algorithm(run.algorithm).by_value else GRADUAL_GAINS
+            # A replay buffer relabels all its rewards, so the policy follows the multipliers without new steps.
+            gains = IMMEDIATE_GAINS if run.has_replay else GRADUAL_GAINS
             self.lagrangian = Lagrangian(list_constraints(run), batch_steps, gains, run.has_replay)
             self.exploration_offset += self.lagrangian.size
 
