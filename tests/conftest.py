@@ -20,6 +20,7 @@ import torch
 from hypothesis import HealthCheck, settings
 
 from slipstream.config.protection import telemetry
+from slipstream.config.step_cost import EXPENSIVE_SECONDS
 from slipstream.errors import ConfigError
 from slipstream.planning.allotment import MANY_EPISODES
 
@@ -190,6 +191,12 @@ def judged_trials() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("slipstream.evaluation.finished.costs.MIN_JUDGED_STEPS", 0)
         yield
+
+
+@pytest.fixture
+def negligible_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The steps of a small environment count as negligible. On a slow, busy CPU they reach the users' boundary."""
+    monkeypatch.setattr("slipstream.config.step_cost.NEGLIGIBLE_SECONDS", EXPENSIVE_SECONDS)
 
 
 @pytest.fixture

@@ -175,6 +175,7 @@ def test_onnx_takes_it(network: Any, tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(library.get_library() is None, reason="needs the kernels")
+@pytest.mark.usefixtures("negligible_steps")
 def test_a_network_in_the_kernels_gets_as_many_steps_of_a_test_as_a_built_in_one(tmp_path: Path) -> None:
     options = QUICK | {"total_steps": 10_000, "verdict": True, "env_kwargs": {"max_episode_steps": 20}}
     allotted = []

@@ -68,7 +68,7 @@ def think_long(obs: np.ndarray) -> int:
     return name_sign(obs)
 
 
-@pytest.mark.usefixtures("step_clock")
+@pytest.mark.usefixtures("step_clock", "negligible_steps")
 def test_without_a_limit_a_slow_controller_is_measured_as_a_quick_one_is(tmp_path: Path) -> None:
     options = {"total_steps": 400, "workers": 1, "seed": 3, "show": "none"}
     quick = ss.train(Match, against=name_sign, run=tmp_path / "quick", **options)
@@ -107,6 +107,7 @@ class Opening(Match):
         return self.obs
 
 
+@pytest.mark.usefixtures("negligible_steps")
 def test_a_test_without_a_whole_episode_gives_no_figure(tmp_path: Path) -> None:
     run = ss.train(Opening, total_steps=10_000, workers=1, run=tmp_path, show="none")
     verdict = run.verdict
