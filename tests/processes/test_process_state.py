@@ -174,7 +174,7 @@ class Valve(gym.Env):
 
 @pytest.mark.slow
 @needs_fork
-@pytest.mark.filterwarnings("ignore:the same seed gives other observations")
+@pytest.mark.filterwarnings("ignore:a function has other values")
 @pytest.mark.parametrize(
     ("setting", "backend"), [("GAIN", "process"), ("_gain", "process"), ("gain", "process"), ("_trim", "thread")]
 )
@@ -222,27 +222,33 @@ if __name__ == "__main__":
 
 
 CLOSURE = """
+import argparse
 import numpy as np
 
 
 class Settings:
-    gain = 0.0
+    def __init__(self, others=()):
+        self.gain = 0.0
+        self.others = others
 
 
 def make_rule():
     gain = 0.0
     table = {"gain": 0.0}
-    settings = Settings()
+    settings = Settings([Settings()])
+    settings.others[0].others = [settings] * 100
+    options = argparse.Namespace(gain=0.0)
+    drawn = np.random.default_rng().random()
 
     def act(obs):
-        return np.float32([gain + table["gain"] + settings.gain])
+        return np.float32([gain + table["gain"] + settings.gain + settings.others[0].gain + options.gain + 0 * drawn])
 
     def tune(place):
         nonlocal gain
         gain = float(place == "number")
         table["gain"] = float(place == "entry")
-        if place == "attribute":
-            settings.gain = 1.0
+        for name, each in {"attribute": settings, "nested": settings.others[0], "library": options}.items():
+            each.gain = float(place == name)
 
     return act, tune
 
@@ -252,26 +258,62 @@ inner, tune = make_rule()
 
 def act(obs):
     return inner(obs)
+
+
+def bill(env):
+    return float(inner(None)[0])
 """
+FEW_STEPS = {"total_steps": 200, "workers": 1, "copies": 2, "show": "none"}
+
+
+def import_tuned_rules(place: str, folder: Path) -> Any:
+    name = f"closure_{folder.name}"
+    (folder / f"{name}.py").write_text(CLOSURE)
+    sys.modules.pop(name, None)
+    rules = __import__(name)
+    rules.tune(place)
+    return rules
 
 
 @pytest.mark.slow
-@pytest.mark.filterwarnings("ignore:the same seed gives other observations")
+@pytest.mark.filterwarnings("ignore:a function has other values")
 @pytest.mark.parametrize(
-    ("role", "place"), [("against", "number"), ("base", "entry"), ("against", "attribute"), ("against", "")]
+    ("role", "place"),
+    [("base", "entry"), *(("against", place) for place in ("number", "attribute", "nested", "library", ""))],
 )
 def test_a_closure_of_the_controller_holds_in_a_slow_simulator(
     role: str, place: str, plant: Any, tmp_path: Path
 ) -> None:
-    name = f"closure_{role}_{place}"
-    (tmp_path / f"{name}.py").write_text(CLOSURE)
-    (tmp_path / f"valve_{name}.py").write_text(SLOW_VALVE)
-    rules = __import__(name)
-    rules.tune(place)
-    options = {role: rules.act, "total_steps": 200, "workers": 1, "copies": 2, "show": "none"}
-    run = ss.train(__import__(f"valve_{name}").Valve, run=tmp_path / "run", **options)
+    rules = import_tuned_rules(place, tmp_path)
+    (tmp_path / f"valve_{role}_{place}.py").write_text(SLOW_VALVE)
+    run = ss.train(__import__(f"valve_{role}_{place}").Valve, run=tmp_path / "run", **{role: rules.act}, **FEW_STEPS)
     assert run.verdict.comparisons[0].mean == bool(place)
     assert (ss.load(run).run.backend == "thread") == bool(place)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_named", [False, True])
+def test_a_closure_holds_in_an_environment_with_a_preset(is_named: bool, plant: Any, tmp_path: Path) -> None:
+    rules = import_tuned_rules("number", tmp_path)
+    against = f"{rules.__name__}:act" if is_named else rules.act
+    options = {"env_kwargs": {"max_episode_steps": 10}, "metrics": {"torque": read_torque}, **FEW_STEPS}
+    with pytest.warns(UserWarning, match="other values in its closure"):
+        run = ss.train("Pendulum-v1", against=against, run=tmp_path / "run", **options)
+    assert run.verdict.metrics["torque"].other_mean == 1
+
+
+def read_torque(env: Any) -> float:
+    return float(env.unwrapped.last_u)
+
+
+@pytest.mark.slow
+def test_a_closure_of_a_metric_holds(plant: Any, tmp_path: Path) -> None:
+    options = {"metrics": {"bill": import_tuned_rules("entry", tmp_path).bill}, **FEW_STEPS}
+    with pytest.warns(UserWarning, match="other values in its closure"):
+        run = ss.train(Valve, run=tmp_path / "run", **options)
+    assert run.verdict.metrics["bill"].mean == 1
+    with pytest.raises(ss.ConfigError, match="other values in its closure"):
+        ss.train(Valve, run=tmp_path / "refused", backend="process", **options)
 
 
 @pytest.mark.slow

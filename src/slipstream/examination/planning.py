@@ -14,6 +14,7 @@ from slipstream.assembly.fine_tuning.inheritance import inherit_options
 from slipstream.assembly.networks import compute_path
 from slipstream.assembly.networks.network_source import NetworkSource, choose_own_code, take_bonus
 from slipstream.assembly.networks.own_network import get_findings
+from slipstream.assembly.user_code.own_code import list_options
 from slipstream.assembly.user_code.user_objects import (
     capture_further_modules,
     collect_user_objects,
@@ -41,7 +42,7 @@ from slipstream.envs.controllers.controller import (
 )
 from slipstream.envs.core import instances
 from slipstream.errors import ConfigError
-from slipstream.examination import probe
+from slipstream.examination import probe, same_closures
 from slipstream.examination.given_players import check_base_of_policy, name_anchors, name_base, name_init, name_opponent
 from slipstream.experience.logs.data_frames import is_data_frame, store_data_frame
 from slipstream.experience.logs.steps import is_table
@@ -60,7 +61,8 @@ from slipstream.system.resources import count_threads_per_core
 from slipstream.warning import warn
 
 UNUSED_NOISE = 0.01  # a given level is not calibrated
-DIFFERS = "the same seed gives other observations or rewards in a worker process than in this program"
+OTHER_STEPS = "the same seed gives other observations or rewards in a worker process than in this program"
+OTHER_CLOSURES = "a function has other values in its closure or its attributes in a worker process than in this program"
 DIFFERENCE_REMEDY = (
     "A worker imports the modules of the simulator and the controller afresh, so make this program's changes to them, "
     "such as a patched method or a private setting, in env_kwargs or in the constructor of either"
@@ -157,18 +159,22 @@ def plan_run(
     request = _spare_bounded_plant(replace(request, inherited=inherited))
     if request.config is None and not request.exclusive and should_race_gains(request.stated):
         request = request.with_arguments(RACES_GAINS)
-    objects = capture_further_modules(objects, *map(request.stated.get, ("base", "init", "against")))
+    options = (list_options(request.config) if request.config else {}) | request.stated
+    objects = capture_further_modules(objects, options)
     is_auto = request.stated.get("device", request.config and request.config.device) == "auto"
     if is_auto:
         request = request.with_arguments({"device": "cpu"})
     access, facts = find_access(request, objects), None
+    if code := same_closures.list_code_with_closures(objects, options):
+        run = _make_probe_run(request, access)
+        if run.backend == "process" and same_closures.do_closures_differ(code, run, objects, launcher):
+            request, objects = _move_workers_to_threads(request, objects, OTHER_CLOSURES)
     has_base = request.stated.get("base", request.config and request.config.base)
     if is_derived(request, access) or is_auto or has_base:
         examine = examine or partial(probe.measure_facts, launcher=launcher, algorithm=request.stated.get("algorithm"))
         facts = examine(_make_probe_run(request, access), objects)
         if facts.differs_in_workers:
-            request = _move_workers_to_threads(request)
-            objects = replace(objects, is_local=True)
+            request, objects = _move_workers_to_threads(request, objects, OTHER_STEPS)
             facts = examine(_make_probe_run(request, access), objects)
         if facts.base is not None and facts.base.sample:
             objects = replace(objects, base_sample=ControllerSample(*facts.base.sample))
@@ -203,12 +209,12 @@ def _spare_bounded_plant(request: Request) -> Request:
     return request.with_arguments({"stress": False}) if is_bounded and request.stated.get("stress") is None else request
 
 
-def _move_workers_to_threads(request: Request) -> Request:
+def _move_workers_to_threads(request: Request, objects: UserObjects, why: str) -> tuple[Request, UserObjects]:
     """Only the user's own process has the simulator that the user means."""
     if request.stated.get("backend") or request.stated.get("cluster") or request.stated.get("keep_open"):
-        raise ConfigError(f"env: {DIFFERS}. {DIFFERENCE_REMEDY}, or train with backend='thread' on this machine")
-    warn("speed", f"{DIFFERS}. So the workers are threads of this process, which is slower. {DIFFERENCE_REMEDY}")
-    return request.with_arguments({"backend": "thread"})
+        raise ConfigError(f"env: {why}. {DIFFERENCE_REMEDY}, or train with backend='thread' on this machine")
+    warn("speed", f"{why}. So the workers are threads of this process, which is slower. {DIFFERENCE_REMEDY}")
+    return request.with_arguments({"backend": "thread"}), replace(objects, is_local=True)
 
 
 def _place_learner(plan: Plan, facts: Facts) -> Plan:

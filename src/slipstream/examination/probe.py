@@ -339,11 +339,10 @@ def examine(
     """Write the facts from a worker process, at first those of the spaces alone. The other arguments are the user's."""
 
     def write_facts(facts: Facts, **more: object) -> None:
-        write_file(file, json.dumps(dataclasses.asdict(facts) | more | {"controllers": controllers}).encode())
+        write_file(file, json.dumps(dataclasses.asdict(facts) | more).encode())
 
     use_heartbeat_file(file.parent / "workers")
     seed_worker(run, objects, derive_seeds(run, Role.EVALUATION, 3))
-    controllers = same_steps.identify_controllers(objects, rival)
     run, facts, is_cheap = _examine_one_copy(run, objects, algorithm, write_facts)
     if is_cheap and same_steps.may_compare(run, objects, facts):
         write_facts(facts, samples=same_steps.play_samples(run, objects, facts, rival))
@@ -418,11 +417,8 @@ def measure_facts(
         values = _examine_other_seeds(job, run, objects, launcher, failed[0])
     values["warnings"] += failed
     samples = zip(values.pop("samples", []), (None, rival), strict=False)
-    controllers = values.pop("controllers")
     facts = Facts.from_dict(values)
     run = replace(run, policies=facts.policies)
-    if run.backend == "process" and controllers != same_steps.identify_controllers(objects, rival):
-        return replace(facts, differs_in_workers=True)
     if any(sample and _differs_in_workers(run, objects, sample, player) for sample, player in samples):
         return replace(facts, differs_in_workers=True)
     return facts

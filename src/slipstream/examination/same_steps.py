@@ -1,7 +1,7 @@
 """Tests that a worker runs the simulator and the controllers that the user's program runs.
 
 Workers get the settings that `system/process_state.py` and `envs/identity/module_state.py` know of. Whatever else a
-program has set up shows only in the simulator's steps, or in the closures and attributes of a controller.
+program has set up shows only in the simulator's steps, or in the closures that `same_closures.py` compares.
 """
 
 from __future__ import annotations
@@ -22,12 +22,10 @@ from slipstream.config.run import Run
 from slipstream.config.user_code.user_objects import UserObjects
 from slipstream.envs import registry
 from slipstream.envs.controllers.controller import ControlledEpisode, Controller, import_controller, is_controller
-from slipstream.envs.controllers.fingerprint import identify_hidden_settings
 from slipstream.envs.core import generators
 from slipstream.envs.core.environment import Environment
 from slipstream.envs.core.kept_envs import KEPT
 from slipstream.envs.description import describe
-from slipstream.envs.identity import module_state
 from slipstream.envs.own_values import OwnValues
 from slipstream.envs.random_actions import Act
 from slipstream.errors import USER_ERRORS
@@ -85,14 +83,6 @@ def find_rival(run: Run, objects: UserObjects) -> Controller | None:
     """Return the controller of `against`, if workers play it. That of `base` or `init` acts in the first sample."""
     rival = objects.against.value or run.against
     return rival if is_controller(rival) and not find_unsendable(UserObjects(), against=rival) else None
-
-
-def identify_controllers(objects: UserObjects, rival: Controller | None) -> list[str]:
-    """List a checksum for each that was given as an object. It needs no step, so a slow simulator has it too."""
-    given = [each for each in (objects.base, rival) if each is not None and not isinstance(each, str)]
-    if given:
-        module_state.apply(objects.module_state)
-    return [identify_hidden_settings(each) for each in given]
 
 
 def play_samples(run: Run, objects: UserObjects, facts: Facts, rival: Controller | None) -> list[Sample]:

@@ -16,7 +16,7 @@ from slipstream.assembly.environment import find_spare_index
 from slipstream.assembly.exploration import drop_exploration_networks
 from slipstream.assembly.networks.network_source import NetworkSource, choose_own_code
 from slipstream.assembly.policy_contents import BEHIND_VEC_NORMALIZE, restore_run
-from slipstream.assembly.user_code.stored_program import restore_program
+from slipstream.assembly.user_code.stored_program import restore_network_settings, restore_program
 from slipstream.assembly.user_code.user_objects import drop_foreign_arguments, load_user_objects, override_env_kwargs
 from slipstream.assembly.user_code.withheld_code import replace_environment, withhold_code
 from slipstream.config.env_indices import assign_env_indices
@@ -152,6 +152,7 @@ def read_policy(
         objects = replace(objects, spare_index=find_spare_index(options, directory))
     if env is not None:
         options = drop_foreign_arguments(options, objects)
+    restore_network_settings(options, objects)
     return Policy(override_env_kwargs(options, objects, Path(run), env_kwargs), objects, loaded)
 
 

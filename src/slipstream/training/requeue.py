@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from slipstream.assembly.user_code.env_identity import is_other_environment
+from slipstream.assembly.user_code.own_code import list_options
 from slipstream.assembly.user_code.program_settings import read_program
 from slipstream.assembly.user_code.stored_program import list_other_settings
 from slipstream.assembly.user_code.user_objects import capture_further_modules, name_own_code, separate_large_arguments
@@ -136,7 +137,7 @@ def _list_unmet_changes(
         name = change.partition(":")[0]
         if name in since_start and name not in repeated and not name.startswith(OF_EXECUTION):
             changes.append(change)
-    state = capture_further_modules(objects, new.base, new.against).module_state
+    state = capture_further_modules(objects, list_options(new)).module_state
     changes += list_other_settings(read_program(directory), state)
     if is_other_environment(start.get("identity", {}), objects.env):
         changes.append("the code or the settings of env")

@@ -20,6 +20,7 @@ from slipstream.config.values import Json
 from slipstream.envs.core.environment import Environment
 from slipstream.envs.core.spaces import find_bounded_components, get_action_range, is_image
 from slipstream.envs.description import Description
+from slipstream.envs.identity import module_state
 from slipstream.errors import ConfigError, abbreviate_value, format_one_line
 from slipstream.nets.distributions import Head
 from slipstream.nets.kernels import library
@@ -99,6 +100,7 @@ def _make_module(run: Run, objects: UserObjects, task: Task, role: str, seed: in
     """Construct the network, or its `role` in a pair, with `network_kwargs`."""
     from slipstream.nets.own.construction import is_instance, make_module
 
+    module_state.apply(objects.module_state)
     source = get_source(run, objects)
     source = source.sources[role] if isinstance(source, PairSource) else source
     given = source()

@@ -24,6 +24,7 @@ from slipstream.config.options import Net
 from slipstream.config.run import Run
 from slipstream.config.user_code.user_objects import UserObjects
 from slipstream.envs.description import Description, describe
+from slipstream.envs.identity import module_state
 from slipstream.nets import compiled_lstm
 from slipstream.nets.actor_critic import ActorCritic
 from slipstream.nets.cores import LSTM
@@ -49,6 +50,7 @@ def make_network(run: Run, objects: UserObjects, source: Described) -> Network:
 
 def build_module(run: Run, objects: UserObjects, env: Description, subclass: Subclass | None = None) -> Network:
     """Build the network that `net` describes, or a subclass that extends it."""
+    module_state.apply(objects.module_state)  # a learner opens no environment
     with use_float32(), torch.random.fork_rng(devices=[]):  # a torso of the user's draws from the generator
         network = _build_seeded_network(run, objects, env, subclass)
     freeze_parameters(network, run.net.frozen)

@@ -9,6 +9,7 @@ import importlib
 import os
 import sys
 import threading
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -16,6 +17,7 @@ from types import ModuleType
 
 import cloudpickle
 
+from slipstream.assembly.user_code.own_code import list_network_code, list_options, list_own_code
 from slipstream.assembly.user_code.program_settings import (
     VARIABLE,
     describe_settings,
@@ -77,12 +79,17 @@ def _list_modules(record: Json) -> set[str]:
 def undo_restoration() -> None:
     """Give the modules their own values again, unless the program has taken them over."""
     with _restored.lock:
-        for key, value in _restored.own.items():
-            module = _restored.modules[key[0]]
-            if sys.modules.get(key[0]) is module and not _is_set_by_program(module, key):
-                module_state.set_variable(key, value)
+        for key in list(_restored.own):
+            _undo_setting(key)
         _restored.program = None
-        _restored.own = {}
+
+
+def _undo_setting(key: SettingKey) -> None:
+    module = _restored.modules[key[0]]
+    value = _restored.own.pop(key)
+    if sys.modules.get(key[0]) is module and not _is_set_by_program(module, key):
+        module_state.set_variable(key, value)
+    _restored.program = None
 
 
 def _is_set_by_program(module: ModuleType, key: SettingKey) -> bool:
@@ -104,7 +111,7 @@ def restore_program(run: Run, objects: UserObjects) -> None:
             undo_restoration()
         if not (program.record.get("values") or "name" in program.record):
             return
-        things = _import_code(run, objects)
+        things = _import_code(run, objects, list_own_code(objects, list_options(run), may_import=True))
         reached = find_reached_code(things)
         _require_same_script(program.record, run, objects, reached)
         _require_variables(program.record, reached)
@@ -113,18 +120,37 @@ def restore_program(run: Run, objects: UserObjects) -> None:
         _restored.env = objects.env
 
 
+def restore_network_settings(run: Run, objects: UserObjects) -> None:
+    """Set those of a stored run's settings that its network reads, without the environment; raises as the above."""
+    program = objects.program
+    with _restored.lock:
+        if program is None or (_restored.program is not None and _restored.program.record == program.record):
+            return
+        if not (program.record.get("values") or _restored.own):
+            return
+        things = list_network_code(objects, list_options(run), may_import=True)
+        reached = find_reached_code(things)
+        names = reached.list_names()
+        for key in [key for key in _restored.own if key[0] in reached.modules and key[2] in names]:
+            _undo_setting(key)
+        entries = program.record.get("values", {})
+        read = {name: entry for name, entry in entries.items() if name.rpartition(".")[2] in names}
+        _set_values(replace(program, record=program.record | {"values": read}), reached, module_state.capture(*things))
+
+
 def add_restored_settings(state: ModuleState, run: Run, objects: UserObjects) -> ModuleState:
     """Add what `restore_program` has set to the settings that workers get."""
     if objects.program is None or not _restored.own:
         return state
-    entries = objects.program.record["values"]
-    state = module_state.extend(state, _import_code(run, objects))
-    values = {key: cloudpickle.dumps(arguments.decode(entries[name_setting(key)]["value"])) for key in _restored.own}
+    entries = objects.program.record.get("values", {})
+    state = module_state.extend(state, _import_code(run, objects, list_own_code(objects, list_options(run))))
+    keys = [key for key in _restored.own if "value" in entries.get(name_setting(key), {})]  # not an opponent's
+    values = {key: cloudpickle.dumps(arguments.decode(entries[name_setting(key)]["value"])) for key in keys}
     chosen = {key for key in values if entries[name_setting(key)]["is_chosen"]}
     return replace(state, values=state.values | values, chosen=state.chosen | chosen)
 
 
-def _import_code(run: Run, objects: UserObjects) -> list[object]:
+def _import_code(run: Run, objects: UserObjects, further: Iterable[object] = ()) -> list[object]:
     """Import the environment and the controllers. The name of a module in a stored run is no reason to import it."""
     assert objects.program is not None
     env: object = objects.env or run.env
@@ -132,7 +158,7 @@ def _import_code(run: Run, objects: UserObjects) -> list[object]:
         env = registry.find_factory(env)
     while type(env).__module__.startswith("slipstream.") and hasattr(env, "target"):
         env = env.target()
-    things = [env, *objects.anchors.values(), *filter(callable, objects.arguments.values())]
+    things = [env, *further, *objects.anchors.values(), *filter(callable, objects.arguments.values())]
     for controller in filter(is_controller, list_players(run, objects)):
         with suppress(ConfigError):  # a command that plays it says so
             things.append(import_controller(controller))

@@ -20,6 +20,7 @@ from slipstream.assembly.networks.network_source import (
     import_definition,
     make_bonus_source,
 )
+from slipstream.assembly.user_code.own_code import list_options, list_own_code
 from slipstream.assembly.user_code.stored_program import (
     add_restored_settings,
     open_program,
@@ -34,7 +35,6 @@ from slipstream.config.user_code.source_files import relocate_sources
 from slipstream.config.user_code.user_objects import ControllerSample, UserObjects
 from slipstream.config.values import KWARGS, Json
 from slipstream.envs import factories, registry
-from slipstream.envs.controllers.controller import is_controller
 from slipstream.envs.core import instances
 from slipstream.envs.core.layers import is_instance
 from slipstream.envs.identity import module_state, registrations
@@ -104,7 +104,7 @@ def capture_modules(run: Run, objects: UserObjects) -> UserObjects:
     restore_program(run, objects)
     env = objects.env.place["import"] if isinstance(objects.env, Remembered) else objects.env or run.env
     state = add_restored_settings(module_state.capture(env), run, objects)
-    return capture_further_modules(replace(objects, module_state=state), run.base, run.against)
+    return capture_further_modules(replace(objects, module_state=state), list_options(run))
 
 
 def pin_sources(run: Run, objects: UserObjects) -> UserObjects:
@@ -140,13 +140,11 @@ def require_imported_code(backend: str, objects: UserObjects) -> None:
         )
 
 
-def capture_further_modules(objects: UserObjects, *names: object) -> UserObjects:
-    """Add the module settings of the controllers, which may have these `names`, and of the metrics."""
+def capture_further_modules(objects: UserObjects, options: Json) -> UserObjects:
+    """Add the module settings of the user's code beside the environment, such as controllers and networks."""
     if objects.module_state is None:
         return objects
-    controllers = filter(is_controller, (objects.base, objects.controller, objects.against.value, *names))
-    things = [*controllers, *objects.anchors.values(), *filter(callable, objects.arguments.values())]
-    return replace(objects, module_state=module_state.extend(objects.module_state, things))
+    return replace(objects, module_state=module_state.extend(objects.module_state, list_own_code(objects, options)))
 
 
 def separate_large_arguments(run: Run, objects: UserObjects) -> Run:

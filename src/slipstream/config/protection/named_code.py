@@ -64,7 +64,7 @@ def find_code(directory: Path, saved: Json | None = None) -> set[Code]:
                     continue
                 is_saved = saved is not None and file == directory / "config.yaml"
                 for options in [saved or {}] if is_saved else _read_options(file):
-                    found.update(_list_code(relocate_sources(options, folder)))
+                    found.update(list_named_code(relocate_sources(options, folder)))
     return found
 
 
@@ -113,11 +113,11 @@ def _name_callables(places: object) -> Json:
     return {option: place.get("defined" if option == "network" else "import") for option, place in valid.items()}
 
 
-def _list_code(values: object, where: str = "") -> Iterator[Code]:
-    """Options may be nested or dotted, and spelled in any case."""
+def list_named_code(values: object, where: str = "") -> Iterator[Code]:
+    """List what these options name. They may be nested or dotted, and spelled in any case."""
     if isinstance(values, list | tuple):
         for item in values:
-            yield from _list_code(item, where)
+            yield from list_named_code(item, where)
     if not isinstance(values, dict):
         return
     for key, value in values.items():
@@ -126,7 +126,7 @@ def _list_code(values: object, where: str = "") -> Iterator[Code]:
         if option:
             yield from (Code(option, text) for text in _list_texts(value) if _is_code(option, text))
         elif path.rpartition(".")[2] not in KWARGS:
-            yield from _list_code(value, path)
+            yield from list_named_code(value, path)
 
 
 def _identify_option(path: str, value: object) -> str:

@@ -13,9 +13,10 @@ import functools
 import inspect
 import sys
 import zlib
+from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import suppress
-from types import CodeType, SimpleNamespace
+from types import CodeType, ModuleType, SimpleNamespace
 from typing import Any
 
 import gymnasium
@@ -26,6 +27,7 @@ from slipstream.envs.identity.fingerprint import LIBRARIES, hash_contents, summa
 from slipstream.envs.identity.user_modules import is_users_module
 
 MAX_DEPTH = 6  # of containers, which may contain themselves
+CLOSED_TYPES = (int, float, str, dict, np.ndarray, type, ModuleType)
 ATTRIBUTE_LOADS = ("LOAD_METHOD", "LOAD_ATTR")
 MUTATORS = frozenset(
     ("add", "append", "clear", "extend", "fill", "insert", "pop", "popitem", "remove", "setdefault", "sort", "update")
@@ -48,25 +50,46 @@ def compute_controller_fingerprint(controller: Any, is_wide: bool = False) -> st
     return hash_contents([code, settings, _summarize_value(given, state, is_wide)])
 
 
-def identify_hidden_settings(controller: Any) -> str:
-    """Return a checksum of the closures and attributes of a controller's functions, which a worker's import resets."""
+def identify_hidden_settings(controller: Any) -> dict[str, str]:
+    """Return a checksum of each free variable and attribute of a controller's functions, which an import resets."""
     functions = list(filter(inspect.isfunction, _list_definitions(_find_owner(controller)[1], is_wide=True)))
     state = {name for function in functions for name in _list_changed_names(function.__code__)}
-    settings = set()
+    summaries = defaultdict(set)
     for function in functions:
         variables = dict(vars(function))
         with suppress(ValueError):  # a variable that has no value yet
             variables |= inspect.getclosurevars(function).nonlocals
-        opened = {name: _open_users_object(value) for name, value in variables.items()}
-        if summary := _summarize_value(opened, state, is_wide=True):
-            settings.add(repr(summary))
-    return hash_contents(sorted(settings))
+        for name, value in variables.items():
+            if not (name in state or name.startswith("__") or inspect.isroutine(value) or inspect.isclass(value)):
+                summary = _summarize_value(_open_objects(value, set()), state, is_wide=True)
+                summaries[f"{function.__qualname__}.{name}"].add(repr(summary))
+    return {name: hash_contents(sorted(each)) for name, each in summaries.items()}
 
 
-def _open_users_object(value: object) -> object:
-    """Return its attributes. A class of the script counts in a worker too, which has another main module."""
-    is_users = type(value).__module__ in SCRIPT_MODULES or _is_users_helper(type(value))
-    return getattr(value, "__dict__", value) if is_users else value
+def is_users_code(value: object) -> bool:
+    """Tell whether it is a function or a class of the script, or of one of the user's modules."""
+    return (inspect.isfunction(value) or inspect.isclass(value)) and _is_users_own(value)
+
+
+def _is_users_own(definition: Any) -> bool:
+    """A definition of the script counts in a worker too, which has another main module."""
+    return definition.__module__ in SCRIPT_MODULES or _is_users_helper(definition)
+
+
+def _open_objects(value: object, opened: set[int], depth: int = MAX_DEPTH) -> object:
+    """Replace each object once by its attributes; one of a library by its public ones, which are not opened."""
+    if isinstance(value, list | tuple):
+        value = dict(enumerate(value))
+    elif hasattr(value, "__dict__") and not isinstance(value, CLOSED_TYPES):
+        if id(value) in opened:  # the nodes of a graph refer to each other
+            return None
+        opened.add(id(value))
+        if not (isinstance(value, SimpleNamespace) or _is_users_own(type(value))):
+            return {name: each for name, each in vars(value).items() if not name.startswith("_")}
+        value = vars(value)
+    if depth and isinstance(value, dict):
+        return {key: _open_objects(each, opened, depth - 1) for key, each in value.items()}
+    return value
 
 
 def list_unread_parameters(controller: Any) -> set[str]:

@@ -20,6 +20,7 @@ from slipstream.config.user_code.script import SCRIPT_MODULES
 from slipstream.config.user_code.user_objects import ModuleState, SettingKey
 from slipstream.envs.core.generators import GENERATORS
 from slipstream.envs.core.layers import is_instance
+from slipstream.envs.factories import FILE_MODULES
 from slipstream.envs.identity.edited_modules import is_edited
 from slipstream.envs.identity.module_source import ALWAYS, read_source
 from slipstream.envs.identity.program_edits import find_program_edits
@@ -40,10 +41,13 @@ def capture(*things: object) -> ModuleState:
 
 
 def extend(state: ModuleState, things: Iterable[object]) -> ModuleState:
-    """Add the settings of the further modules that these things reach, such as controllers and metrics."""
+    """Add the settings of the further modules that these things reach, such as controllers and metrics.
+
+    The module of a FILE.py:NAME is left out, as no program has set its variables.
+    """
     reached = find_reached_code(things)
     known = {module for module, _, _ in state.values}
-    modules = [module for name, module in reached.modules.items() if name not in known]
+    modules = [module for name, module in reached.modules.items() if name not in known and name not in FILE_MODULES]
     if not modules:
         return state
     authors = _Authors(reached)
