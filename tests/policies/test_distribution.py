@@ -142,3 +142,17 @@ def test_such_a_reading_does_not_reach_the_controller(tmp_path: Path) -> None:
         with pytest.raises(ValueError, match=r"obs\['temperature'\]\[0\] is 1e\+300, not a finite float32"):
             policy.act(obs | {"temperature": [1e300]})
         assert policy.act(obs)[0] == expected[1] != expected[0]
+
+
+def make_rewardless() -> gym.Env:
+    return gym.wrappers.TransformReward(gym.make("CartPole-v1"), lambda _: 0.0)
+
+
+@pytest.mark.trains
+@pytest.mark.parametrize("algorithm", ["ppo", pytest.param("dqn", marks=pytest.mark.slow)])
+def test_a_run_that_has_had_no_reward_has_values(algorithm: str, tmp_path: Path) -> None:
+    options = {"total_steps": 300, "backend": "thread", "normalize_rewards": True, "verdict": False, "show": "none"}
+    policy = ss.load(ss.train(make_rewardless, algorithm=algorithm, workers=1, run=tmp_path, **options))
+    found = policy.distribution(np.ones(4))
+    assert np.isfinite(found.value if algorithm == "ppo" else found.q_values).all()
+    assert policy.as_module()(torch.ones(1, 4)).item() == policy.act(np.ones(4))

@@ -295,7 +295,8 @@ class Policy:
     @property
     def value_unit(self) -> float:
         """The return, in the environment's units, for which a value of 1 of the network stands."""
-        return float(1 / (self.run.reward_scale * self.normalizer.reward_scale))
+        scale = self.normalizer.reward_scale or 1.0  # 0 while every return has been 0
+        return float(1 / (self.run.reward_scale * scale))
 
     def distribution(self, obs: object, action_mask: object = None, batched: bool | None = None) -> ActionDistribution:
         """Return the action probabilities, the Q-values or the Gaussian for one observation or a batch, as in `act`.
