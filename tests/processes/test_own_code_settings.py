@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+
+from slipstream.algos import ppo
 
 pytestmark = [pytest.mark.trains, pytest.mark.slow]
 PARTS = """
@@ -92,7 +95,12 @@ IS_BLIND = "assert policy.distribution(np.zeros(2)).value == policy.distribution
 def project(tmp_path: Path) -> Path:
     """The simulator has a module of its own, which does not reach the others."""
     lever = PARTS[: PARTS.index("def add_bias")].replace("import settings\n", "")
-    for name, source in {"parts": PARTS, "lever": lever, "settings": "BIAS = 0.0\n"}.items():
+    for name, source in {
+        "parts": PARTS,
+        "lever": lever,
+        "late": LATE,
+        "settings": "BIAS = 0.0\nKIND = float\n",
+    }.items():
         (tmp_path / f"{name}.py").write_text(source)
     return tmp_path
 
@@ -155,3 +163,66 @@ def test_a_constraint_is_judged_with_the_scripts_setting(metric: str, project: P
     assert not run_script(project, f"{script}    result = run.verdict.metrics['bill']\n    {checks}")
     judges = "import slipstream as ss\nresult = ss.judge('run', 1000, show='none').metrics['bill']\n"
     assert not run_script(project, judges + checks)
+
+
+LATE = """
+from dataclasses import dataclass
+
+import settings
+from settings import KIND
+
+
+@dataclass
+class Tariff:
+    price: float = settings.BIAS
+
+    @staticmethod
+    def read(*, price=settings.BIAS):
+        return price
+
+
+def bill(env, price=settings.BIAS):
+    return price + Tariff().price + Tariff.read()
+
+
+def convert(env, kind=KIND):
+    return kind(1.5) + KIND(1.5)
+"""
+IMPORTS_LATE = """
+import slipstream as ss
+import lever, settings
+
+if __name__ == "__main__":
+    {lines}
+    metrics = dict(bill=late.bill, convert=late.convert)
+    run = ss.train(lever.Lever, metrics=metrics, total_steps=500, workers=1, show="none", run="run")
+    assert [each.mean for each in run.verdict.metrics.values()] == [late.bill(None), late.convert(None)]
+"""
+
+
+@pytest.mark.parametrize(
+    ("lines", "bill"), [("settings.BIAS = 7.0; import late", 21), ("import late; settings.BIAS = 7.0", 0)]
+)
+def test_default_arguments_are_those_of_the_scripts_import(lines: str, bill: int, project: Path) -> None:
+    assert not run_script(project, IMPORTS_LATE.format(lines=lines))
+    evaluates = f"import slipstream as ss\nassert ss.evaluate('run', 5).metrics['bill'].mean == {bill}\n"
+    assert not run_script(project, evaluates)
+
+
+def test_a_class_that_an_import_has_copied_must_be_set_again(project: Path) -> None:
+    lines = "settings.KIND = int; import late"
+    assert not run_script(project, IMPORTS_LATE.format(lines=lines))
+    evaluates = "import slipstream as ss\nassert ss.evaluate('run', 5).metrics['convert'].mean == 2\n"
+    assert "had set late.KIND" in run_script(project, evaluates)
+    assert not run_script(project, f"import settings\n{lines}\n{evaluates}")
+
+
+@pytest.mark.parametrize("algorithm", ["'./mine.py'", "__import__('mine')"])
+def test_an_algorithm_has_the_scripts_setting_and_keeps_it_in_a_resume(algorithm: str, project: Path) -> None:
+    source = Path(ppo.__file__).read_text().replace('"loss": total,', '"loss": total, "bias": 0 * total + read_bias(),')
+    (project / "mine.py").write_text(f"{source}\nimport settings\n\ndef read_bias():\n    return settings.BIAS\n")
+    script = TRAINS.format(option="verdict=False").replace('"ppo"', algorithm).replace("12_000", "2_000")
+    assert not run_script(project, script)
+    assert not run_script(project, "import slipstream as ss\nss.resume('run', total_steps=6_000, show='none')")
+    lines = map(json.loads, (project / "run" / "metrics.jsonl").read_text().splitlines())
+    assert {line["bias"] for line in lines if "bias" in line} == {1000}

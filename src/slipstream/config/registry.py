@@ -203,15 +203,21 @@ def _find_component(option: str, name: str) -> Any:
     return _load_component(option, name)
 
 
+# Reading a configuration imports these, so their presence does not show that the program uses them.
+IMPORTED_FOR_COMPONENTS: dict[str, ModuleType | None] = {}
+
+
 @functools.lru_cache(64)
 def _load_component(option: str, name: str, path: str = "", changed: int = 0) -> Contract:
     kind = KINDS[option]
+    before = set(sys.modules)
     if path:
         module = import_file(option, path)
     elif name in list_built_in_names(option):
         module = plugins.load_module(kind.what, name)
     else:
         module = _import(option, name, list_entry_points(option).get(name, name))
+    IMPORTED_FOR_COMPONENTS.update({each: sys.modules.get(each) for each in set(sys.modules) - before})
     where = f"{option}: {name}" + (
         f" ({module.__file__})" if name not in list_built_in_names(option) and not path else ""
     )
@@ -233,6 +239,21 @@ def _import(option: str, name: str, dotted: str) -> ModuleType:
         raise ConfigError(f"{option}: {name} cannot be imported: {e}") from e
 
 
+def _name_module(path: str) -> str:
+    return f"{Path(path).stem}_{blake2b(path.encode(), digest_size=4).hexdigest()}"
+
+
+def is_imported_by_path(module: ModuleType) -> bool:
+    """Tell whether it is a result of `import_file`, which no program has a name for."""
+    return module.__name__ == _name_module(vars(module).get("__file__") or "")
+
+
+def find_component_module(option: str, name: str) -> ModuleType:
+    """Return the module of a component of the user's; raises ConfigError if that cannot be loaded."""
+    _find_component(option, name)
+    return sys.modules[_name_module(str(Path(name).expanduser().resolve())) if is_path(name) else name]
+
+
 def import_file(option: str, path: str) -> ModuleType:
     """Import a file by its path. Like a script, it can import the modules in its folder.
 
@@ -242,7 +263,7 @@ def import_file(option: str, path: str) -> ModuleType:
     path = str(Path(path).expanduser().resolve())
     if not path.endswith(".py"):
         raise ConfigError(f"{option}: {path} is not a Python file (.py)")
-    name = f"{Path(path).stem}_{blake2b(path.encode(), digest_size=4).hexdigest()}"
+    name = _name_module(path)
     spec = importlib.util.spec_from_file_location(name, path)
     assert spec is not None
     module = importlib.util.module_from_spec(spec)

@@ -9,6 +9,7 @@ from typing import Any
 
 from slipstream.assembly.networks.network_source import NetworkSource, PairSource
 from slipstream.config.protection.named_code import COMPONENTS, Code, list_named_code
+from slipstream.config.registry import find_component_module
 from slipstream.config.run import Run
 from slipstream.config.user_code.user_objects import UserObjects
 from slipstream.config.values import Json
@@ -65,10 +66,12 @@ def _list_parts(given: Any, may_import: bool) -> list[Any]:
 def _find_definition(named: Code, may_import: bool) -> list[Any]:
     """Return it in a list, which is empty if it is not at hand."""
     place, _, path = named.name.rpartition(":" if ":" in named.name else ".")
-    if named.name.endswith(".py") or named.option in COMPONENTS:
+    if named.name.endswith(".py"):
         place, path = named.name, ""
-    if may_import or _is_imported(place):
-        with suppress(*USER_ERRORS):  # whatever needs it reports a wrong name with its option
+    with suppress(*USER_ERRORS):  # whatever needs it reports a wrong name with its option
+        if named.option in COMPONENTS:  # every configuration imports its components
+            return [find_component_module(named.option, named.name)]
+        if may_import or _is_imported(place):
             module = factories.import_env_module(place, named.name)
             return [attrgetter(path)(module) if path else module]
     return []

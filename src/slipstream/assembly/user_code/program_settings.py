@@ -73,7 +73,7 @@ def describe_settings(state: ModuleState | None) -> Json:
         elif is_worker:
             entry["default"] = entry.get("checksum")
             entry["is_chosen"] &= "value" in entry  # the import has made it, so no program need set it
-        if "value" in entry or key in state.chosen:
+        if "value" in entry or key in state.chosen or module_state.is_alias(key[2], replaced.get(key)):
             entries[name_setting(key)] = entry
     return entries
 

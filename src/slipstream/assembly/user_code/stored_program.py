@@ -28,6 +28,7 @@ from slipstream.assembly.user_code.program_settings import (
     read_program,
 )
 from slipstream.assembly.user_code.simulator_classes import list_edited_classes
+from slipstream.config.registry import IMPORTED_FOR_COMPONENTS
 from slipstream.config.run import Run
 from slipstream.config.scenarios.lists import identify_value
 from slipstream.config.user_code import arguments
@@ -66,7 +67,8 @@ _restored = _Restored()
 def open_program(directory: Path) -> StoredProgram:
     """Read what a run has stored, before anything is imported for it."""
     record = read_program(directory)
-    imported = (name for name in _list_modules(record) if sys.modules.get(name) is not _restored.modules.get(name))
+    ours = IMPORTED_FOR_COMPONENTS | _restored.modules
+    imported = (name for name in _list_modules(record) if sys.modules.get(name) is not ours.get(name))
     return StoredProgram(record, frozenset(name for name in imported if name in sys.modules))
 
 
@@ -235,7 +237,7 @@ def _explain_missing_setting(name: str, entry: Json) -> str:
         remedy = "set it again before this call. The run's parts.json has its value"
     else:
         remedy = "a run cannot store its value, so set it again in Python, and make this call there"
-    return f"env: the program that began the run had set {name}, and this one has the module's default; {remedy}"
+    return f"the program that began the run had set {name}, and this one has the module's default; {remedy}"
 
 
 def require_same_settings(objects: UserObjects) -> None:

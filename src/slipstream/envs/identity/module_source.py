@@ -26,6 +26,7 @@ class ModuleSource:
     Attributes:
         literals: the values that the source states in full.
         computed: the variables whose values come from a call.
+        computed_arguments: the parameters and fields whose defaults do, or name such a variable.
         binders: the functions that rebind a variable, by whether it is a class's, and its name.
         mutators: the functions that change a value in place, by its name.
         adjusted: the attributes and the values that the import changes, also those of other modules.
@@ -34,6 +35,7 @@ class ModuleSource:
 
     literals: dict[Variable, object] = field(default_factory=dict)
     computed: set[Variable] = field(default_factory=set)
+    computed_arguments: set[str] = field(default_factory=set)
     binders: dict[tuple[bool, str], set[str]] = field(default_factory=lambda: defaultdict(set))
     mutators: dict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     adjusted: set[str] = field(default_factory=set)
@@ -74,6 +76,7 @@ def _analyze_source(text: bytes) -> ModuleSource:
             is_method = [argument.arg for argument in function.args.args[:1]] == ["self"]
             _note_changes(source, function, ALWAYS if is_method or function.name in run_at_import else function.name)
     _drop_adjusted_literals(source, at_import)
+    _note_computed_arguments(source, tree)
     return source
 
 
@@ -96,6 +99,22 @@ def _note_defaults(source: ModuleSource, owner: str, body: list[ast.stmt]) -> No
                 source.literals[owner, name] = ast.literal_eval(expression)
             if any(isinstance(node, ast.Call) for node in ast.walk(expression)):
                 source.computed.add((owner, name))
+
+
+def _note_computed_arguments(source: ModuleSource, tree: ast.Module) -> None:
+    computed = {name for _, name in source.computed}
+    for node in ast.walk(tree):
+        defaults: list[tuple[str, ast.expr | None]] = []
+        if isinstance(node, ast.arguments):
+            positional = [each.arg for each in (*node.posonlyargs, *node.args)]
+            defaults += zip(reversed(positional), reversed(node.defaults), strict=False)
+            defaults += zip((each.arg for each in node.kwonlyargs), node.kw_defaults, strict=True)
+        elif isinstance(node, ast.AnnAssign):
+            defaults += _list_assignments(node)
+        for name, default in defaults:
+            parts = ast.walk(default) if default is not None else ()
+            if any(isinstance(part, ast.Call) or name_node(part) in computed for part in parts):
+                source.computed_arguments.add(name)
 
 
 def _list_assignments(node: ast.Assign | ast.AnnAssign) -> Iterator[tuple[str, ast.expr]]:

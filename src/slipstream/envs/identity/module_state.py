@@ -16,11 +16,12 @@ from types import ModuleType
 
 import cloudpickle
 
+from slipstream.config.registry import is_imported_by_path
 from slipstream.config.user_code.script import SCRIPT_MODULES
 from slipstream.config.user_code.user_objects import ModuleState, SettingKey
 from slipstream.envs.core.generators import GENERATORS
 from slipstream.envs.core.layers import is_instance
-from slipstream.envs.factories import FILE_MODULES
+from slipstream.envs.identity.default_arguments import SUFFIX, find_defaults, list_defaults
 from slipstream.envs.identity.edited_modules import is_edited
 from slipstream.envs.identity.module_source import ALWAYS, read_source
 from slipstream.envs.identity.program_edits import find_program_edits
@@ -47,7 +48,9 @@ def extend(state: ModuleState, things: Iterable[object]) -> ModuleState:
     """
     reached = find_reached_code(things)
     known = {module for module, _, _ in state.values}
-    modules = [module for name, module in reached.modules.items() if name not in known and name not in FILE_MODULES]
+    modules = [
+        module for name, module in reached.modules.items() if name not in known and not is_imported_by_path(module)
+    ]
     if not modules:
         return state
     authors = _Authors(reached)
@@ -73,8 +76,10 @@ def extend(state: ModuleState, things: Iterable[object]) -> ModuleState:
 
 
 def list_variables(module: ModuleType) -> Iterator[tuple[SettingKey, object]]:
-    """List those of a module, and the attributes of its classes and functions."""
+    """List those of a module, and the attributes and default arguments of its classes and functions."""
     owners = {name: each for name, each in vars(module).items() if _is_defined_in(module, each)}
+    if is_users_module(module):
+        owners |= dict(list_defaults(owners))
     for owner, place in {"": module, **owners}.items():
         if not isinstance(place, enum.EnumMeta):
             yield from (((module.__name__, owner, name), value) for name, value in list(vars(place).items()))
@@ -94,11 +99,17 @@ def _is_defined_in(module: ModuleType, value: object) -> bool:
     return (inspect.isclass(value) or inspect.isfunction(value)) and value.__module__ == module.__name__
 
 
+def is_alias(name: str, value: object) -> bool:
+    """Tell whether a variable selects a class or a function, as ACTIVATION does. A script's setting may reach it."""
+    is_definition = inspect.isfunction(value) or inspect.isclass(value)
+    return is_definition and getattr(value, "__name__", name) != name and "<" not in getattr(value, "__qualname__", "")
+
+
 def _is_setting(name: str, value: object, is_users: bool) -> bool:
     if name.startswith("_") or not (is_users or name.isupper()):
         return False
     if inspect.isfunction(value) or inspect.isclass(value):
-        return value.__module__ in SCRIPT_MODULES  # the script has put its own there
+        return value.__module__ in SCRIPT_MODULES or (is_users and is_alias(name, value))
     return not (isinstance(value, (ModuleType, *GENERATORS)) or hasattr(type(value), "__get__") or is_instance(value))
 
 
@@ -119,7 +130,7 @@ class _Authors:
         binders = source.binders.get((bool(owner), name), set())
         is_log = name in self.mutated and isinstance(value, list | set | deque)
         is_counter = name in source.counters and bool(binders & self.used)
-        if is_log or is_counter or not _may_be_chosen(module, name, value):
+        if is_log or is_counter or owner.endswith(SUFFIX) or not _may_be_chosen(module, name, value):
             return False
         is_literal = (owner, name) in source.literals
         if is_literal and _equals_literal(value, source.literals[owner, name]):
@@ -138,9 +149,12 @@ class _Authors:
         """Tell whether workers get a value. Each has its own counters, flags, ports and temporary folders."""
         _, owner, name = key
         source = self.sources[module.__name__]
+        is_own_kind = isinstance(value, int | str | os.PathLike)
+        if owner.endswith(SUFFIX):
+            return not (is_own_kind and name in source.computed_arguments)
         if source.binders.get((bool(owner), name), set()) & self.used:
             return False
-        return not ((owner, name) in source.computed and isinstance(value, int | str | os.PathLike))
+        return not (is_own_kind and (owner, name) in source.computed)
 
 
 def _may_be_chosen(module: ModuleType, name: str, value: object) -> bool:
@@ -159,7 +173,9 @@ def _equals_literal(value: object, literal: object) -> bool:
 
 
 def find_owner(module: ModuleType, key: SettingKey) -> object:
-    """Return the module, or its class or function, that has a variable."""
+    """Return the module, or its class, its function or the defaults of that, that has a variable."""
+    if key[1].endswith(SUFFIX):
+        return find_defaults(module, key[1])
     return vars(module)[key[1]] if key[1] else module
 
 
