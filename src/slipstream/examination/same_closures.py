@@ -25,7 +25,7 @@ from slipstream.processes.launcher import Launcher
 
 def list_code_with_closures(objects: UserObjects, options: Json) -> list[object]:
     """List the controllers, metrics and other functions of the user's that have any, and that workers would call."""
-    players = [objects.base, objects.controller, objects.against.value]
+    players = objects.players.values()
     code = list_own_code(objects, options)
     called = [each for each in code if is_users_code(each) or any(each is player for player in players)]
     return [each for each in called if _identify_settings(each) and not find_unsendable(UserObjects(), against=each)]

@@ -31,11 +31,10 @@ def list_own_code(objects: UserObjects, options: Json, may_import: bool = False)
 
     Unless it `may_import`, it leaves out names whose modules this process lacks, as most of them would load torch.
     """
-    players = {"base": objects.base, "init": objects.controller, "against": objects.against.value}
-    code = [*filter(is_controller, players.values()), *objects.anchors.values()]
+    code = [*filter(is_controller, objects.players.values()), *objects.anchors.values()]
     code += filter(callable, objects.arguments.values())
     code += _list_parts(objects.bonus, may_import)
-    given = [option for option, each in (players | {"explore": objects.bonus}).items() if each is not None]
+    given = [option for option, each in (objects.players | {"explore": objects.bonus}).items() if each is not None]
     for named in list_named_code(options):
         if named.option not in (*GIVEN_OPTIONS, *NETWORK_OPTIONS, *given):
             code += _find_definition(named, named.option == "metrics" or (may_import and named.option != "init"))

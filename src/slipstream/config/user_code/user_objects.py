@@ -123,3 +123,8 @@ class UserObjects:
     bonus: Any = None
     recorded_findings: Json = field(default_factory=dict)
     recorded_graphs: tuple[int, ...] = ()
+
+    @property
+    def players(self) -> dict[str, Any]:
+        """The controllers and policies that options were given as objects, by these options."""
+        return {"base": self.base, "init": self.controller, "against": self.against.value}
