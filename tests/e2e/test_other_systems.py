@@ -45,11 +45,10 @@ def test_a_killed_run_leaves_no_process_and_its_resumption_removes_its_segment(t
         until(lambda: process.poll() is not None or list(tmp_path.glob("r/checkpoints/0*")), 120)
         assert process.poll() is None, finish(process)
         workers = psutil.Process(process.pid).children()
+        commands = [worker.cmdline() for worker in workers]  # the workers end with the run
     finally:
         process.send_signal(signal.SIGKILL)
-    assert [worker.pid for worker in workers if worker.cmdline()[2].endswith("solo")][1:], (
-        "one interpreter for each worker"
-    )
+    assert sum("slipstream.processes.solo" in command for command in commands) >= 2, "one interpreter for each worker"
     finish(process)
     until(lambda: not any(worker.is_running() and worker.status() != psutil.STATUS_ZOMBIE for worker in workers))
     (left,) = tmp_path.glob("tmp/slipstream-*.segment")

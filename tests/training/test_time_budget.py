@@ -133,7 +133,7 @@ def test_a_slow_simulator_keeps_its_steps_and_its_deadline(
 
     monkeypatch.setattr(probe, "measure_facts", examine)
     # The deadline is to end the run. One that completes its schedule first has no use for the unfinished rollouts.
-    monkeypatch.setattr("slipstream.training.race.scheduling.timetable.SAFETY", 2.0)
+    monkeypatch.setattr("slipstream.training.race.scheduling.timetable.SAFETY", 10.0)
     options = {"env_kwargs": {"folder": str(tmp_path), "wait": 0.05}, "algorithm": "ppo", "verdict": False, **limit}
     begun, result = time.monotonic(), ss.train(Logged, run=tmp_path / "run", show="none", **options)
     assert time.monotonic() - begun < 8 + MIN_TOLERANCE_SECONDS
