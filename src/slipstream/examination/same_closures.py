@@ -32,7 +32,7 @@ def list_code_with_closures(objects: UserObjects, options: Json) -> list[object]
 
 
 def do_closures_differ(code: Sequence[object], run: Run, objects: UserObjects, launcher: Launcher | None) -> bool:
-    """Tell whether two workers agree on a variable, and this process does not. An import may draw its value anew."""
+    """Tell whether two workers agree on a variable, and this process does not. An import may compute a random value."""
     own = _identify_all_settings(code)
     job = partial(_write_settings, code)
     with suppress(SlipstreamError):  # the examination or the training reports it
