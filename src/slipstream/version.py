@@ -6,7 +6,7 @@ import functools
 import subprocess
 from pathlib import Path
 
-__version__ = "0.11.0"
+__version__ = "0.12.0.dev0"
 COMMIT_FILE = "commit.txt"  # which a wheel and a source distribution have in the package's folder
 GIT_SECONDS = 2.0
 
