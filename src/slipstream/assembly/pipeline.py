@@ -46,7 +46,7 @@ def get_ring_shapes(run: Run, source: Described, policy: AnyNetwork) -> tuple[Sh
     stack = count_stacked_frames(env, run.normalize_observations)
     dtype = np.float32 if run.normalize_observations else env.dtype
     behaviour = not run.has_replay
-    columns = run.columns * env.agents
+    columns = run.copies * env.agents
     made = get_rollout_shapes(
         env,
         run.algo.rollout_steps,
@@ -69,7 +69,7 @@ def describe_buffer_row(run: Run, env: Described, policy: AnyNetwork) -> tuple[S
 def get_inference_shapes(run: Run, env: Described, policy: AnyNetwork) -> Shapes:
     """Return the array shapes of a request to the inference server and of its response."""
     dtype = np.float32 if run.normalize_observations else env.dtype
-    rows, outputs = run.columns * env.agents, get_head(run, env, policy).parameters
+    rows, outputs = run.copies * env.agents, get_head(run, env, policy).parameters
     return inference_client.get_mailbox_shapes(describe(env), rows, outputs, policy.state_size, dtype)
 
 
@@ -157,7 +157,7 @@ def normalizes_late(run: Run) -> bool:
 
 
 def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment, number: int = 0) -> Collector:
-    """Make one of a worker's collectors; `number` distinguishes them."""
+    """Make a worker's collector; `number` distinguishes those of the streams of an outside program."""
     run, network, envs = context.run, policy.network, env.copies * env.agents
     act, value = policy.flat.make_acting_functions()
     if run.has_q_ensemble and not isinstance(network, TorchFree):  # the ensemble's members, too

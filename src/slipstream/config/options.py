@@ -398,10 +398,8 @@ class Split:
         acts_if=(requires("built.shardable", "it is for ppo and appo with a feed-forward MLP in the kernels"),),
     )
     """Number of parts of a minibatch, whose gradients the learner computes on as many cores."""
-    double_buffer: bool = option(False, needs=(HAS_LEARNER, HAS_QUEUE, NO_SCHEDULE))
-    """Select actions for half of an actor's environments while the other half steps (Atari only; needs idle cores)."""
-    inference: Literal["local", "server"] = option(
-        "local",
+    inference: Literal["auto", "local", "server"] = option(
+        "auto",
         needs=(
             HAS_LEARNER,
             NO_ROUNDS,
@@ -409,10 +407,10 @@ class Split:
             excludes("run.adds_ucb_to_q_values", "is incompatible with explore: ucb: it returns only the Q-values"),
         ),
     )
-    """Where actors' forward passes run: in each actor, or batched in an inference server on `device`."""
+    """Where actors' forward passes run: local, in each actor; or server, batched on `device`. auto: local."""
     inference_batch: int = option(0, NOT_NEGATIVE, needs=(HAS_INFERENCE_SERVER, HAS_LEARNER))
     """Largest number of observations in a forward pass of the inference server; 0: no limit."""
-    inference_wait: float = option(0.001, NOT_NEGATIVE, needs=(HAS_INFERENCE_SERVER, HAS_LEARNER))
+    inference_wait: float = option(0.0, NOT_NEGATIVE, needs=(HAS_INFERENCE_SERVER, HAS_LEARNER))
     """Seconds for which the inference server waits for more observations."""
 
 

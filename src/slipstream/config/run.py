@@ -314,16 +314,6 @@ class Run(RunOptions):
         return self.record and not self.unrepeatable
 
     @property
-    def halves(self) -> int:
-        """Rollouts that an actor collects at the same time."""
-        return 2 if self.split.double_buffer else 1
-
-    @property
-    def columns(self) -> int:
-        """Columns of a rollout: the copies of a worker, or half of them."""
-        return self.copies // self.halves
-
-    @property
     def updates_per_batch(self) -> int:
         """Updates that a learner makes of one batch."""
         return int(vars(self.algo).get("epochs", 1) * vars(self.algo).get("minibatches", 1))
@@ -341,11 +331,10 @@ class Run(RunOptions):
         room for three times its part of a batch, so that it waits neither for the learner nor for slower actors.
         """
         s = self.split
-        parts = self.halves
         if s.schedule is not None:
             return max(s.queue + 1, 3 * -(-s.batch // self.worker_count) if s.schedule == "independent" else 0)
-        most = s.max_lag * s.batch // (self.updates_per_batch * self.worker_count) // parts * parts
-        return min(s.queue + parts, most)
+        most = s.max_lag * s.batch // (self.updates_per_batch * self.worker_count)
+        return min(s.queue + 1, most)
 
 
 def _rebuild_run(values: dict[str, Any]) -> Run:

@@ -61,8 +61,7 @@ class SplitOptions(TypedDict, total=False):
     max_lag: int
     threads: int
     shards: int
-    double_buffer: bool
-    inference: Literal["local", "server"]
+    inference: Literal["auto", "local", "server"]
     inference_batch: int
     inference_wait: float
 

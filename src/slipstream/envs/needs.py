@@ -33,7 +33,6 @@ NEEDS = {
     "replay.demonstrations": Need(("single_agent",)),
     "traced episodes": Need(("single_agent",)),
     "controller": Need(("single_agent",), "among several it can be the opponent of a match, if teams compete"),
-    "split.double_buffer": Need(("asynchronous",)),
     "self_play": Need(("takes_turns",)),
     "policies": Need(("multi_agent",)),
     "agent_id": Need(("multi_agent",)),
@@ -51,7 +50,6 @@ PURPOSES = {
     "takes_wrappers": "Gymnasium environments that it can wrap one by one",
     "takes_transforms": "Gymnasium environments, batched simulators in Python and pure functions in JAX",
     "takes_encoder": "environments that Slipstream makes itself",
-    "asynchronous": "Atari's vectorized environment, which steps asynchronously",
 }
 OF_SINGLES = ("seeds_each_copy", "exposes_copies", "takes_wrappers", "takes_transforms")
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterator
 from functools import partial
-from itertools import zip_longest
 from time import perf_counter
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -151,13 +150,18 @@ class Collector:
 
         The rollout returned is overwritten by the next call.
         """
-        return self.rollout if collect_rollouts([self], version, stopped) else None
+        counters = self.counters
+        for _ in self.steps(version):
+            counters[BEAT] += 1
+            if stopped():
+                return None
+        return self.rollout
 
     def steps(self, version: int, overlap: bool = False) -> Iterator[None]:
         """Fill the rollout; yields at every step: while it continues in the environment if `overlap`."""
         r, norm = self.rollout, self.normalizer
         env = self.env
-        extended: Any = env  # only asynchronous environments have `send` and `recv`
+        extended: Any = env  # only a `Stream` has `send` and `recv`
         obs_out = r.obs if self.raw is None else self.raw
         r.version, r.episodes, r.failures = version, [], []
         r.last_infos, self.last_infos, self.raw_returns = {}, {}, {}
@@ -460,19 +464,6 @@ class Collector:
             self.returns[b], self.lengths[b], self.discounted[b] = 0.0, 0, 0.0
         self.state[rows] = 0
         self.obs = np.where(np.isfinite(self.obs), self.obs, 0).astype(self.obs.dtype)
-
-
-def collect_rollouts(collectors: list[Collector], version: int, stopped: Callable[[], bool]) -> bool:
-    """Fill the rollout of each collector; return False if `stopped()` is true before the end.
-
-    Several take turns: while the copies of one step, actions are chosen for those of another (double buffering).
-    """
-    counters = collectors[0].counters
-    for _ in zip_longest(*(c.steps(version, overlap=len(collectors) > 1) for c in collectors)):
-        counters[BEAT] += 1
-        if stopped():
-            return False
-    return True
 
 
 def count_stacked_frames(env: Description, normalized: bool) -> int:

@@ -1,6 +1,6 @@
 """The actors' side of the inference server: requests and responses in shared memory.
 
-Each collector has a mailbox for one request: observations, hidden states and episode starts. The server keeps no state,
+Each actor has a mailbox for one request: observations, hidden states and episode starts. The server keeps no state,
 so nothing is lost if it is killed; without a server an actor runs its own network.
 """
 
@@ -37,11 +37,10 @@ def count_mailbox_bytes(arrays: Shapes) -> int:
 
 
 class Mailbox:
-    """Questions of one collector, one at a time, numbered from 1; either end may be opened again at any time."""
+    """Questions of one actor, one at a time, numbered from 1; either end may be opened again at any time."""
 
-    def __init__(self, store: Store, actor: int, place: int, arrays: Shapes) -> None:
-        """`place` is the index of the actor's collector."""
-        origin = store.questions + actor * store.layout.questions + place * count_mailbox_bytes(arrays)
+    def __init__(self, store: Store, actor: int, arrays: Shapes) -> None:
+        origin = store.questions + actor * store.layout.questions
         self.tally = Tally(store, actor, origin, 1, hub=store.layout.workers - 1)
         self.numbers = as_memoryview(np.frombuffer(store.memory, np.int64, 2, origin + 2 * CACHE_LINE))
         self.time = as_memoryview(np.frombuffer(store.memory, np.float64, 1, origin + 2 * CACHE_LINE + 16))

@@ -73,13 +73,13 @@ class RolloutRing:
 
     # -- the actor's end ---------------------------------------------------------------------------
 
-    def full(self, rollouts: int) -> bool:
-        """Tell whether the ring lacks room for this many more rollouts."""
-        return self.tally.in_flight > self.tally.depth - rollouts
+    def full(self, spare: int = 0) -> bool:
+        """Tell whether the ring lacks room for another rollout, beside `spare` slots that stay free."""
+        return self.tally.in_flight >= self.tally.depth - spare
 
-    def get_free_rollout(self, ahead: int = 0) -> Rollout:
-        """Return the slot of the next rollout, or the one `ahead` of it. The caller has waited for room."""
-        return self.slots[(self.tally.next + ahead) % self.tally.depth]
+    def get_free_rollout(self) -> Rollout:
+        """Return the slot of the next rollout. The caller has waited for room."""
+        return self.slots[self.tally.next % self.tally.depth]
 
     def send(self, rollout: Rollout) -> int:
         """Publish a rollout that has been collected into `get_free_rollout()`; returns its bytes."""
@@ -206,9 +206,7 @@ class RolloutQueue:
             return 0
         if not len(collecting):  # waiting helps no rollout that has arrived late, as one from another node may
             return count
-        under_way = sorted(
-            [v for v, *_ in self.queue[count:]] + [v for v in collecting for _ in range(self.run.halves)]
-        )
+        under_way = sorted([*(v for v, *_ in self.queue[count:]), *collecting])
         ahead = version + self.run.updates_per_batch
         late = [ahead + i // s.batch * self.run.updates_per_batch - v > s.max_lag for i, v in enumerate(under_way)]
         return 0 if any(late) else count

@@ -242,7 +242,7 @@ class BatchPlan:
 
     def _choose_schedule(self, run: Run) -> Run:
         """Add a separate learner if that is faster and the user has not chosen an update rule."""
-        choices = ("update", "compress", "rule.", "split.schedule", "split.max_lag", "split.double_buffer")
+        choices = ("update", "compress", "rule.", "split.schedule", "split.max_lag")
         chosen = any(name.startswith(choices) for name in self.given)
         split = run.split
         suited = ("ppo", "appo", "impala") if run.waits else ("ppo",)
@@ -280,7 +280,7 @@ class BatchPlan:
 
     def _split_batch(self, run: Run) -> Run:
         """Split a learner's batch into smaller rollouts, so that the policy lag does not grow with the actors."""
-        if "split.batch" in self.given or run.split.double_buffer:
+        if "split.batch" in self.given:
             return run
         steps = run.copies * run.algo.rollout_steps
         for parts in range(run.worker_count // REFERENCE_WORKERS, 1, -1):
@@ -292,7 +292,7 @@ class BatchPlan:
     def _add_workers_for_simulators(self, workers: int, cores: int) -> Sized:
         """An environment that waits off the CPU gets a worker of its own."""
         copies = self.run.copies if "copies" in self.given else 1
-        per_worker = sorted(name for name in self.given if name.startswith(("rule.", "split.max_lag", "split.double")))
+        per_worker = sorted(name for name in self.given if name.startswith(("rule.", "split.max_lag")))
         if workers and copies > 1 and per_worker:
             run, lines = self._describe_batch(self.for_workers(workers))
             why = f"a worker's {copies} environments take turns, as {per_worker[0]} is given for {workers} workers"

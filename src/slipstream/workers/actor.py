@@ -20,8 +20,6 @@ from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
 from slipstream.envs.core.environment import has_separate_copies
 from slipstream.envs.core.snapshot import get_generator_state, restore_generator
-from slipstream.envs.needs import require_abilities
-from slipstream.experience.collector import Collector, collect_rollouts
 from slipstream.experience.inference_client import Asking, Mailbox
 from slipstream.experience.rollout_queue import RolloutRing
 from slipstream.exploration.action_noise import ActionNoise
@@ -37,7 +35,7 @@ ACTOR_NICENESS = 5  # where cores are few the learner goes first, as actors soon
 
 
 class Actor:
-    """Steps environments with a policy: its collectors and exploration rates."""
+    """Steps environments with a policy: its collector and exploration rates."""
 
     def __init__(self, context: WorkerContext, learns: bool = False) -> None:
         """With `learns`, the same worker also computes gradients with this policy."""
@@ -46,7 +44,7 @@ class Actor:
         seed = derive_seeds(run, Role.ENVIRONMENT, index, incarnation)
         first, outputs = index * run.copies, context.directory / "outputs" / f"worker{index}"
         seed_worker(run, objects, seed)
-        self.env = make_environment(run, objects, run.columns, seed, training=True, first=first, outputs=outputs)
+        self.env = make_environment(run, objects, run.copies, seed, training=True, first=first, outputs=outputs)
         seed_worker(run, objects, seed, self.env)
         if has_separate_copies(self.env):
             self.env.group_size = run.group_size
@@ -54,39 +52,31 @@ class Actor:
         self.features = list_features(run)
         hooks = [feature.join_actor(context, self.env) for feature in self.features]
         self.before_rollout = [hook for hook in hooks if hook is not None]
-        envs = [self.env]
-        if run.split.double_buffer:
-            require_abilities(self.env.abilities, run.env, "split.double_buffer")
-            seed = derive_seeds(run, Role.ENVIRONMENT, index, incarnation, 1)
-            envs.append(make_environment(run, objects, run.columns, seed, training=True))
-        self.collectors = [make_collector(context, self.policy, env, i) for i, env in enumerate(envs)]
+        self.collector = make_collector(context, self.policy, self.env)
 
     @property
     def rng(self) -> np.random.Generator:
         """The generator of its actions."""
-        return self.collectors[0].rng
+        return self.collector.rng
 
-    def collect(self, rollouts: list[Rollout], stopped: Callable[[], bool]) -> bool:
-        """Fill `rollouts`, one a collector, with the weights pulled last; False if stopped."""
+    def collect(self, rollout: Rollout, stopped: Callable[[], bool]) -> bool:
+        """Fill `rollout` with the weights pulled last; False if stopped."""
         context, snap = self.context, self.policy.snapshot
         self.policy.use_statistics()
         self._prepare(stopped)
         self._stagger()
         context.row[Counter.PULLED], begun = snap.version, perf_counter()
-        for collector, rollout in zip(self.collectors, rollouts, strict=True):
-            collector.rollout = rollout
+        self.collector.rollout = rollout
 
         def count_step() -> bool:
             context.row[Counter.OPEN_STEPS] += context.run.copies * self.env.agents
             return stopped()
 
-        whole = collect_rollouts(
-            self.collectors, snap.version, count_step if context.run.waits_or_is_expensive else stopped
-        )
+        whole = self.collector.collect(snap.version, count_step if context.run.waits_or_is_expensive else stopped)
         context.row[Counter.OPEN_STEPS] = 0
-        if not whole:
+        if whole is None:
             return False
-        context.spans.add(Counter.T_COLLECT, begun, snap.version, sum(r.samples for r in rollouts))
+        context.spans.add(Counter.T_COLLECT, begun, snap.version, rollout.samples)
         return True
 
     def _prepare(self, stopped: Callable[[], bool]) -> None:
@@ -95,13 +85,11 @@ class Actor:
         for hook in self.before_rollout:
             hook(steps, stopped)
         run, rows = self.context.run, self.context.run.copies * self.env.agents
-        for i, collector in enumerate(self.collectors):
-            if isinstance(noise := collector.selector.sample, ActionNoise):
-                first = self.context.index * rows + i * len(collector.starts)
-                streams = np.arange(first, first + len(collector.starts))
-                noise.epsilon = collector.rollout.epsilon = compute_epsilons(
-                    run, steps, streams, rows * run.worker_count, self.features
-                )
+        if isinstance(noise := self.collector.selector.sample, ActionNoise):
+            streams = self.context.index * rows + np.arange(len(self.collector.starts))
+            noise.epsilon = self.collector.rollout.epsilon = compute_epsilons(
+                run, steps, streams, rows * run.worker_count, self.features
+            )
 
     def _stagger(self) -> None:
         """See `Run.stagger`."""
@@ -113,11 +101,12 @@ class Actor:
                 if int(place * run.stagger / run.algo.rollout_steps) == done:
                     self.env.replace(row)
 
-    def check_finite(self, c: Collector) -> bool:
+    def check_finite(self) -> bool:
         """Whether the environment's raw outputs were finite; environments that returned others are reset.
 
         Checks the values before normalization and clipping.
         """
+        c = self.collector
         seen = c.rollout.obs if c.raw is None else c.raw
         good = np.isfinite(c.raw_reward)
         if seen.dtype.kind == "f" and np.count_nonzero(finite := np.isfinite(seen[1:])) < finite.size:
@@ -132,12 +121,12 @@ class Actor:
         c.drop(np.flatnonzero(~good.all(0)))
         return False
 
-    def screen(self, collector: Collector) -> None:
+    def screen(self) -> None:
         """Invalidate a rollout with NaN. It is still sent, because its slot is reserved."""
-        if self.check_finite(collector):
+        if self.check_finite():
             self.context.row[Counter.NONFINITE_IN_A_ROW] = 0
         else:
-            collector.invalidate_rollout()
+            self.collector.invalidate_rollout()
             self.context.row[Counter.ROLLOUTS_DROPPED] += 1
 
     def report(self, rollout: Rollout, store: Store) -> None:
@@ -150,9 +139,7 @@ class Actor:
     def save(self) -> Saved:
         """Return the state that `restore` takes, as (JSON values, arrays)."""
         values: Json = {"rng": get_generator_state(self.rng), "env": None}
-        if len(self.collectors) > 1:  # environments stepped by turns cannot give their state
-            return values, {}
-        values["env"], arrays = self.collectors[0].save()
+        values["env"], arrays = self.collector.save()
         return values, arrays
 
     def restore(self, values: Json, arrays: dict[str, Array]) -> None:
@@ -161,14 +148,12 @@ class Actor:
         Raises:
             ValueError: the environment's state could not be saved or does not come back.
         """
-        for collector in self.collectors:
-            collector.restore(values["env"], arrays)
-        self.collectors[0].rng = restore_generator(values["rng"])
+        self.collector.restore(values["env"], arrays)
+        self.collector.rng = restore_generator(values["rng"])
 
     def close(self) -> None:
         """Close the environments."""
-        for collector in self.collectors:
-            collector.env.close()
+        self.env.close()
 
 
 def report_episodes(rollout: Rollout, store: Store, worker: int, before: int) -> None:
@@ -195,33 +180,19 @@ def make_actor(context: WorkerContext, store: Store) -> Actor:
     return Actor(context)
 
 
-def ask(actor: Actor, store: Store) -> list[Asking]:
-    """Make an actor's collectors use the inference server."""
-    arrays, made = get_inference_shapes(actor.context.run, actor.env, actor.policy.network), []
-    for i, collector in enumerate(actor.collectors):
-        box = Mailbox(store, actor.context.index, i, arrays)
-        made.append(Asking(store, box, actor.policy.snapshot, collector.act))
-        collector.act = made[-1]
-    return made
-
-
-def mark_oldest_version(asking: list[Asking], rollouts: list[Rollout]) -> None:
-    """Mark rollouts with the oldest version of the weights with which the inference server chose their actions.
-
-    They share one: rollouts of an actor are learned from in their order, and in that of their versions.
-    """
-    for rollout in rollouts if asking else ():
-        rollout.version = min(a.oldest for a in asking)
-    for a in asking:
-        a.oldest = -1
+def ask(actor: Actor, store: Store) -> Asking:
+    """Make an actor's collector use the inference server."""
+    box = Mailbox(store, actor.context.index, get_inference_shapes(actor.context.run, actor.env, actor.policy.network))
+    actor.collector.act = asking = Asking(store, box, actor.policy.snapshot, actor.collector.act)
+    return asking
 
 
 def act(actor: Actor, store: Store, directory: Path) -> None:
     """Collect until the run's steps are used up or the parent says stop."""
     run, snapshot = actor.context.run, actor.policy.snapshot
     outbox = make_sink(run, store, actor.env, actor.policy.network, actor.context.index)
-    asking = ask(actor, store) if run.split.inference == "server" else []
-    row, control, parts = store.row, store.control, len(actor.collectors)
+    asking = ask(actor, store) if run.split.inference == "server" else None
+    row, control = store.row, store.control
     rounds = outbox.tally if isinstance(outbox, RolloutRing) and run.processes.topology is Topology.ROUNDS else None
     independent = (
         run.processes.topology is Topology.INDEPENDENT
@@ -235,7 +206,7 @@ def act(actor: Actor, store: Store, directory: Path) -> None:
     row[Counter.ACTIVE] = 1
     while True:
         row[Counter.PHASE] = Phase.WAIT
-        while outbox.full(parts) and not is_finished():  # back-pressure
+        while outbox.full() and not is_finished():  # back-pressure
             begun = perf_counter()
             row[Counter.BEAT] += 1
             store.bell.wait()
@@ -258,19 +229,17 @@ def act(actor: Actor, store: Store, directory: Path) -> None:
             if not independent:
                 write_state(actor, directory)
             break
-        rollouts = [outbox.get_free_rollout(i) for i in range(parts)]
-        if not actor.collect(rollouts, is_finished if independent else stopped):
+        rollout = outbox.get_free_rollout()
+        if not actor.collect(rollout, is_finished if independent else stopped):
             break
-        for rollout in rollouts:
-            actor.context.count(rollout, snapshot.tick)
-        mark_oldest_version(asking, rollouts)
+        actor.context.count(rollout, snapshot.tick)
+        if asking is not None:  # the oldest weights with which the inference server chose its actions
+            rollout.version, asking.oldest = asking.oldest, -1
         begun = perf_counter()
-        for collector in actor.collectors:
-            rollout = collector.rollout
-            actor.report(rollout, store)
-            actor.screen(collector)
-            row[Counter.STEPS] += rollout.samples
-            row[Counter.BYTES_ROLLOUTS] += outbox.send(rollout)
+        actor.report(rollout, store)
+        actor.screen()
+        row[Counter.STEPS] += rollout.samples
+        row[Counter.BYTES_ROLLOUTS] += outbox.send(rollout)
         store.spans.add(Counter.T_SEND, begun, snapshot.version)
     row[Counter.ACTIVE] = 0
     row[Counter.PHASE] = Phase.LEFT

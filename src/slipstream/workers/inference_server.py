@@ -115,7 +115,7 @@ def make_desk(run: Run, objects: UserObjects, store: Store) -> RequestBatcher:
     set_torch_threads(run.split.threads)
     snapshot = Snapshot(policy.weights, store.layout.moments)
     arrays = get_inference_shapes(run, env, policy.network)
-    boxes = [Mailbox(store, a, i, arrays) for a in range(store.layout.actors) for i in range(run.halves)]
+    boxes = [Mailbox(store, a, arrays) for a in range(store.layout.actors)]
     return RequestBatcher(run, store, boxes, arrays, snapshot, policy)
 
 

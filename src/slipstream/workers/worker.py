@@ -61,12 +61,11 @@ class Worker:
         if gradients.settings.joint and snapshot.stage != Stage.COLLECT:  # it has joined in the middle of a batch
             return replace(gradients.make_empty_contribution(Stage.COLLECT), rollout=context.rollouts), None
         context.row[Counter.PHASE] = Phase.COLLECT
-        collector = self.actor.collectors[0]
-        rollout = collector.rollout
-        if not self.actor.collect([rollout], stopped):
+        rollout = self.actor.collector.rollout
+        if not self.actor.collect(rollout, stopped):
             return None
         mark = context.count(rollout, snapshot.tick)
-        finite = self.actor.check_finite(collector)
+        finite = self.actor.check_finite()
         if finite and self.pulls_again:
             self.held, size = rollout, self.policy.normalizer.size
             self.before, moments = snapshot.moments[:size].copy(), np.zeros_like(rollout.moments)

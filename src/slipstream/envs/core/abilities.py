@@ -31,7 +31,6 @@ class Abilities:
         vectorized: it is a `VectorBatch`, in which one call steps all copies of a single agent.
         only_first: it shows only the first copy of a vectorized environment.
         resizable: it steps pure functions, and so can have any number of copies.
-        asynchronous: `send` begins a step, and `recv` waits for it.
         stack, reward_clip: see `Description`.
     """
 
@@ -48,7 +47,6 @@ class Abilities:
     vectorized: bool = False
     only_first: bool = False
     resizable: bool = False
-    asynchronous: bool = False
     stack: int = 1
     reward_clip: bool = False
 

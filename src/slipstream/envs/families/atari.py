@@ -39,7 +39,7 @@ OTHER_NAMES = {  # what an option is called in ale-py and Gymnasium
     "num_threads": "threads",
     "max_num_frames_per_episode": "max_frames",
 }
-ABILITIES = replace(VECTORIZED, takes_transforms=False, asynchronous=True)
+ABILITIES = replace(VECTORIZED, takes_transforms=False)
 
 
 @dataclass(frozen=True)
@@ -243,14 +243,9 @@ class Atari(Native):
         self.frames = Stack(copies, o.stack, (self.shape[0] // o.stack, o.size, o.size))
         self.again = np.zeros(copies, bool)
         self.lives = np.zeros(copies, np.int32)
-        self.sent = False
-        self.error: Exception | None = None
 
     def reset(self) -> tuple[Array, Array | None]:
         """Begin an episode in every environment."""
-        if self.sent and self.error is None:
-            self.env.recv()
-        self.sent = False
         frame, info = self.env.reset(seed=self.rng.integers(2**31, size=self.copies))
         no, yes = np.zeros(self.copies, bool), np.ones(self.copies, bool)
         self.ended, self.again, self.lives = no, no.copy(), info["lives"]
@@ -258,32 +253,14 @@ class Atari(Native):
 
     def step(self, action: Array) -> Step:
         """Step every environment; where the environment raises, all environments are recreated."""
-        self.send(action)
-        return self.recv()
-
-    def send(self, action: Array) -> None:
-        """Begin a step and return at once; `recv` waits for it."""
-        if self.sent:
-            raise RuntimeError("an action was sent before the last one's step was received")
-        self.error, self.sent = None, True
         try:
             if action.min() < 0 or action.max() >= self.head.outputs:
                 raise ValueError(f"an action is not in 0 … {self.head.outputs - 1}: {action}")
             self.env.send(np.asarray(action, np.int64))
+            return self._build_step()
         except Exception as e:
-            self.error = e
-
-    def recv(self) -> Step:
-        """The step that the last `send` began."""
-        if not self.sent:
-            raise RuntimeError("a step was received with no action sent")
-        self.sent = False
-        try:
-            if self.error is None:
-                return self._build_step()
-        except Exception as e:
-            self.error = e
-        return self.recreate_environments(self.error)
+            error = e
+        return self.recreate_environments(error)
 
     def _build_step(self) -> Step:
         frame, reward, terminated, truncated, info = self.env.recv()

@@ -126,12 +126,12 @@ class Inserter:
         self.learners = range(memory.actors, memory.actors + run.replay.learners)
         self.rollout = Rollout(**arrays, stack=memory.stack)  # type: ignore[arg-type]
 
-    def full(self, rollouts: int) -> bool:
+    def full(self) -> bool:
         """Whether the actor must wait before it collects."""
         self.is_blocked = self.limiter.must_actors_wait(0.0 if self.is_blocked else self.lead)
         return self.is_blocked or self.memory.is_backlog_full(self.actor)
 
-    def get_free_rollout(self, ahead: int = 0) -> Rollout:
+    def get_free_rollout(self) -> Rollout:
         """Return the memory into which the actor collects its next rollout."""
         return self.rollout
 

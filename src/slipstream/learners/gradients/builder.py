@@ -112,7 +112,7 @@ def _plan_layout(run: Run, env: Environment, flat: FlatNetwork, traits: Traits) 
     )
     if run.split.inference == "server":
         mailbox = inference_client.count_mailbox_bytes(get_inference_shapes(run, env, network))
-        layout = replace(layout, questions=run.halves * mailbox)
+        layout = replace(layout, questions=mailbox)
     if len(flat.pieces) <= MAX_CHECKSUMMED_PIECES:
         layout = replace(layout, pieces=tuple(piece.offset for piece in flat.pieces))
     if get_weight_decay(run):

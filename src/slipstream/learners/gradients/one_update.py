@@ -89,15 +89,12 @@ class Look:
         """Collect the arrays of an update as `rollout.*`, `weights.*` and `gradient.*`."""
         assert self.worker is not None
         w = self.worker
-        out: dict[str, Array] = {}
         actor = w if isinstance(w, Actor) else w.actor if isinstance(w, Worker) else None
-        sources: list[Any] = [w.source] if actor is None else actor.collectors
-        for i, source in enumerate(sources):
-            name = f"rollout{i or ''}"
-            out |= {f"{name}.{k}": v for k, v in vars(source.rollout).items() if isinstance(v, np.ndarray)}
-            if isinstance(source, Collector):
-                out[f"{name}.raw_reward"] = source.raw_reward
-                out |= {} if source.raw is None else {f"{name}.raw_obs": source.raw}
+        source: Any = w.source if actor is None else actor.collector
+        out = {f"rollout.{k}": v for k, v in vars(source.rollout).items() if isinstance(v, np.ndarray)}
+        if isinstance(source, Collector):
+            out["rollout.raw_reward"] = source.raw_reward
+            out |= {} if source.raw is None else {"rollout.raw_obs": source.raw}
         vectors = {"weights": w.policy.snapshot.weights}
         if c is not None and self.terms:
             vectors["gradient"] = c.gradient

@@ -56,7 +56,6 @@ class Workers:
         self.states, self.recalls = states or {}, run.has_replay
         self.now: dict[int, Any] = {}
         self.outboxes: dict[int, list[Any]] = {}  # per actor; with a replay buffer, one for each learner
-        self.waiting: dict[int, list[Rollout]] = {}  # collected by each actor, and not sent yet
         self.sent: dict[tuple[int, int, int], int] = {}  # (actor, incarnation, rollout) -> its number in the ring
         # With a replay buffer: rollouts that a learner has not polled yet, by learner and actor.
         self.unseen: dict[tuple[int, int], dict[tuple[int, int, int], Rollout]] = defaultdict(dict)
@@ -116,7 +115,6 @@ class Workers:
             )
         self.now[index] = current
         self.outboxes.pop(index, None)
-        self.waiting[index] = []
         return current
 
     def adopt(self, index: int, incarnation: int, state: tuple[Json, Json]) -> None:
@@ -155,14 +153,11 @@ class Workers:
             self.outboxes[s.worker] = [
                 make_sink(self.run, store, actor.env, actor.policy.network, s.worker) for store in self.stores
             ]
-        outbox, waiting = self.outboxes[s.worker][0], self.waiting[s.worker]
-        if not waiting:
-            self.store.read(actor.policy.snapshot)
-            rollouts = [outbox.get_free_rollout(i) for i in range(len(actor.collectors))]
-            act = partial(self._act, actor, rollouts)
-            _ = poll(actor, act) if poll is not None else act()
-            waiting += rollouts
-        rollout = waiting.pop(0)
+        outbox = self.outboxes[s.worker][0]
+        self.store.read(actor.policy.snapshot)
+        rollout = outbox.get_free_rollout()
+        act = partial(self._act, actor, rollout)
+        _ = poll(actor, act) if poll is not None else act()
         if isinstance(outbox, Inserter):
             arrays: Any = {k: v.copy() for k, v in vars(rollout).items() if isinstance(v, np.ndarray)}
             kept = replace(rollout, **arrays)
@@ -174,11 +169,10 @@ class Workers:
         assert rollout.source is not None
         return rollout.source
 
-    def _act(self, actor: Actor, rollouts: list[Rollout]) -> None:
-        actor.collect(rollouts, lambda: False)
-        for rollout, collector in zip(rollouts, actor.collectors, strict=True):
-            actor.context.count(rollout, actor.policy.snapshot.tick)
-            actor.screen(collector)
+    def _act(self, actor: Actor, rollout: Rollout) -> None:
+        actor.collect(rollout, lambda: False)
+        actor.context.count(rollout, actor.policy.snapshot.tick)
+        actor.screen()
 
     def pull(self, e: np.void) -> None:
         """Pull the current weights into the learner of entry `e`, which learns from them later."""

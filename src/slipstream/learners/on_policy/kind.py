@@ -53,7 +53,7 @@ class Kind(LearnerKind):
         if run.processes.topology is not Topology.QUEUE or "split.max_lag" in given:
             return run
         workers = run.workers if isinstance(run.workers, int) else 1
-        lag = 2 * run.updates_per_batch * -(-workers * run.halves // max(1, run.split.batch))
+        lag = 2 * run.updates_per_batch * -(-workers // max(1, run.split.batch))
         return replace(run, split=replace(run.split, max_lag=max(run.split.max_lag, lag)))
 
     def check_options(self, run: Run, changed: Json) -> None:
@@ -73,10 +73,8 @@ class Kind(LearnerKind):
 def _check_rollout_queue(run: Run) -> None:
     """Check that the actors can have a whole batch in flight, within the largest policy lag."""
     split = run.split
-    if split.double_buffer and run.copies % 2:
-        raise ConfigError(f"split.double_buffer: needs an even number of copies, not {run.copies}")
-    if run.slots_per_actor < run.halves:
-        least = -(-run.updates_per_batch * run.worker_count * run.halves // split.batch)
+    if run.slots_per_actor < 1:
+        least = -(-run.updates_per_batch * run.worker_count // split.batch)
         raise ConfigError(
             f"split.max_lag: {split.max_lag} is less than the {least} updates made of the rollouts that "
             f"{run.worker_count} actors collect at the same time; raise it or split.batch"

@@ -32,7 +32,7 @@ def _can_share_seeds(case: Case) -> bool:
         return False
     if facts.most_copies is not None or case.asked.get("exclusive") or case.asked.get("autoreset") == "same_step":
         return False
-    return not case.asked.keys() & {"copies", "cluster", "split.double_buffer"}
+    return not case.asked.keys() & {"copies", "cluster"}
 
 
 def _count_samples(case: Case) -> int:

@@ -131,8 +131,8 @@ class ExternalActor:
         """Send the waiting rollouts, and return whether there is room for another."""
         run, sink = self.context.run, self.sink
         # where steps are cheap, a lower policy lag is worth more than a third batch in the queue
-        spare = run.split.batch if isinstance(sink, RolloutRing) and run.step_cost != "expensive" else 0
-        while not (self.paused or sink.full(1 + spare)):
+        spare = run.split.batch if run.step_cost != "expensive" else 0
+        while not (self.paused or (sink.full(spare) if isinstance(sink, RolloutRing) else sink.full())):
             if not self.backlog:
                 return True
             self._send(self.backlog.popleft())
