@@ -85,7 +85,7 @@ class Table:
         )
         algo = SimpleNamespace(rollout_steps=T, n_step=STEPS, gamma=GAMMA)
         run: Any = SimpleNamespace(
-            stays_on_device=False,
+            has_owner=False,
             waits_or_is_expensive=False,
             replay=replay,
             algo=algo,

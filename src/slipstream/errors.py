@@ -91,7 +91,8 @@ def limit_of(error: BaseException) -> str | None:
     ):
         return (
             f"the GPU is out of memory ({format_one_line(error, 200)}); use smaller minibatches (algo.minibatches or "
-            "replay.batch), a smaller network, or --device cpu"
+            "replay.batch), fewer steps on the device (workers, copies, algo.rollout_steps or algo.replay_rollouts), "
+            "a smaller network, or --device cpu"
         )
     number = error.errno if isinstance(error, OSError) else None
     if (

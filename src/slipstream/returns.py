@@ -1,14 +1,18 @@
-"""Returns and advantages computed from rollouts: GAE, V-trace. The order of time is that of rollout.py."""
+"""Returns and advantages computed from rollouts: GAE, V-trace. The order of time is that of rollout.py.
+
+`gae`, `vtrace` and `normalized` also take the tensors of a rollout that lies on a device, and never wait for it.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
-from slipstream.rollout import Rollout
+from slipstream.rollout import Rollout, get_library
 from slipstream.twins import compiled_twin
 
 Array = NDArray[Any]
@@ -52,7 +56,7 @@ def gae(
     for other in (terminated, truncated, valid, bootstrap, has_bootstrap):
         if other.shape != reward.shape:  # it would be broadcast silently
             raise ValueError(f"an array {other.shape} does not fit rewards {reward.shape}")
-    next_value = np.where(has_bootstrap, bootstrap, value[1:]) if has_bootstrap.any() else value[1:]
+    next_value = get_library(value).where(has_bootstrap, bootstrap, value[1:])
     if waits is not None:
         reward, next_value, terminated, truncated = merge_steps_into_turns(
             reward, next_value, terminated, truncated, waits
@@ -60,13 +64,33 @@ def gae(
     factor = compute_signed_discount(gamma, flip)
     delta = reward + factor * next_value * ~terminated - value[:-1]
     delta *= valid
-    carry = (factor * lam * valid * ~(terminated | truncated)).astype(np.float32)
+    carry = factor * lam * valid * ~(terminated | truncated)
+    if not isinstance(delta, np.ndarray):
+        return delta + carry * _sum_later_steps(delta, carry, waits)  # type: ignore[no-any-return]
+    carry = carry.astype(np.float32)
     advantage = np.empty_like(delta, dtype=np.float32)
     last = np.zeros(reward.shape[1:], np.float32)
     for t in range(len(reward) - 1, -1, -1):
         advantage[t] = now = delta[t] + carry[t] * last
         last = now if waits is None else np.where(waits[t], last, now)
     return advantage
+
+
+def _sum_later_steps(own: Any, carry: Any, waits: Any) -> Any:
+    """Return the tensor x_{t+1} of x_t = own_t + carry_t x_{t+1}, where a step that `waits` passes x on.
+
+    Each round doubles the steps that a sum spans (Hillis and Steele 1986), as a device pays for every operation.
+    """
+    torch = get_library(own)
+    if waits is not None:
+        own, carry = torch.where(waits, 0, own), torch.where(waits, 1, carry)
+    sums, factors = (torch.cat([each[1:], torch.zeros_like(each[:1])]) for each in (own, carry))
+    span = 1
+    while span < len(sums) - 1:
+        sums[:-span] += factors[:-span] * sums[span:]
+        factors[:-span] = factors[:-span] * factors[span:]
+        span *= 2
+    return sums
 
 
 def merge_steps_into_turns(
@@ -77,14 +101,19 @@ def merge_steps_into_turns(
     A step collects the rewards, final next observation and termination of the following steps in which its agent
     `waits`.
     """
-    reward, next_value, terminated, truncated = (a.copy() for a in (reward, next_value, terminated, truncated))
+    xp = get_library(reward)
+    reward, next_value, terminated, truncated = map(_copy_values, (reward, next_value, terminated, truncated))
     for t in range(len(reward) - 2, -1, -1):
         on = waits[t + 1] & ~(terminated[t] | truncated[t])
         reward[t] += on * reward[t + 1]
-        next_value[t] = np.where(on, next_value[t + 1], next_value[t])
+        next_value[t] = xp.where(on, next_value[t + 1], next_value[t])
         terminated[t] |= on & terminated[t + 1]
         truncated[t] |= on & truncated[t + 1]
     return reward, next_value, terminated, truncated
+
+
+def _copy_values(values: Any) -> Any:
+    return values.copy() if isinstance(values, np.ndarray) else values.clone()
 
 
 def subtract_shared_luck(advantage: Array, valid: Array, group_size: int) -> Array:
@@ -107,12 +136,21 @@ def subtract_shared_luck(advantage: Array, valid: Array, group_size: int) -> Arr
     return np.asarray(own - beta * others, np.float32)
 
 
-def normalized(advantage: Any, valid: Any, columns: Sequence[Any], deviation: Callable[[Any], Any]) -> Any:
+def normalized(
+    advantage: Any, valid: Any, columns: Sequence[Any], deviation: Callable[[Any], Any] | None = None
+) -> Any:
     """Advantages `[T, B]` of mean 0 and standard deviation 1 over the valid rows of each network's columns.
 
-    Arrays or tensors, for which `deviation` is the standard deviation.
+    Arrays or tensors, for which `deviation` is the standard deviation; by default that of their library.
     """
     is_one_network = isinstance(columns[0], slice) and columns[0] == slice(None)
+    xp = get_library(advantage)
+    if is_one_network and xp is not np and not advantage.is_cpu:  # a mask as an index would wait for the device
+        count = valid.sum()
+        centred = advantage - xp.where(valid, advantage, 0).sum() / count.clamp(min=1)
+        spread = (xp.where(valid, centred, 0).square().sum() / count.clamp(min=1)).sqrt()
+        return xp.where(count > 1, centred / (spread + 1e-8), advantage)
+    deviation = deviation or (np.std if xp is np else partial(xp.std, correction=0))
     if is_one_network and (seen := advantage[valid]).shape[0] > 1:
         return (advantage - seen.mean()) / (deviation(seen) + 1e-8)
     out = advantage * 1  # a copy
@@ -156,7 +194,7 @@ def n_step_returns(rollout: Rollout, following: Array, gamma: float) -> Array:
 
 def compute_signed_discount(gamma: float, flip: Array | None) -> Any:
     """The discount of the next value for the acting player; negative where the next observation is the opponent's."""
-    return gamma if flip is None else np.where(flip, np.float32(-gamma), np.float32(gamma))
+    return gamma if flip is None else get_library(flip).where(flip, np.float32(-gamma), np.float32(gamma))
 
 
 class Traced(NamedTuple):
@@ -205,9 +243,12 @@ def vtrace(
     if value.shape != (len(r.reward) + 1, *r.reward.shape[1:]) or log_prob.shape != r.reward.shape:
         raise ValueError(f"values {value.shape} or probabilities {log_prob.shape} do not fit rewards {r.reward.shape}")
     # Invalid steps hold arbitrary values, so they get 0; a log-ratio of 20 exceeds every bound.
-    ratio = np.exp(np.clip(np.where(r.valid, log_prob - r.log_prob, 0), -20, 20)).astype(np.float32)
-    rho, c = np.minimum(rho_bar, ratio), lam * np.minimum(c_bar, ratio)
-    next_value, waits = np.where(r.has_bootstrap, r.bootstrap, value[1:]), r.waits
+    xp = get_library(value)
+    ratio = xp.exp(xp.where(r.valid, log_prob - r.log_prob, 0).clip(-20, 20))
+    if xp is np:
+        ratio = ratio.astype(np.float32)
+    rho, c = ratio.clip(max=rho_bar), lam * ratio.clip(max=c_bar)
+    next_value, waits = xp.where(r.has_bootstrap, r.bootstrap, value[1:]), r.waits
     reward, terminated, truncated = r.reward, r.terminated, r.truncated
     if waits is not None:
         reward, next_value, terminated, truncated = merge_steps_into_turns(
@@ -215,7 +256,11 @@ def vtrace(
         )
     factor = compute_signed_discount(gamma, r.flip)
     delta = (reward + factor * next_value * ~terminated - value[:-1]) * r.valid
-    through = (factor * r.valid * ~(terminated | truncated)).astype(np.float32)
+    through = factor * r.valid * ~(terminated | truncated)
+    if xp is not np:
+        carried = through * _sum_later_steps(rho * delta, c * through, waits)
+        return Traced(rho * delta + c * carried, delta, carried, rho)
+    through = through.astype(np.float32)
     change, carried = np.empty_like(delta, np.float32), np.empty_like(delta, np.float32)
     last = np.zeros(r.reward.shape[1:], np.float32)  # v_{t+1} - V(x_{t+1})
     for t in range(len(delta) - 1, -1, -1):

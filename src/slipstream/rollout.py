@@ -9,10 +9,11 @@ holds the value of the final one.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 from zlib import crc32
 
 import numpy as np
@@ -22,9 +23,15 @@ if TYPE_CHECKING:
     from torch import Tensor
 
 Array = NDArray[Any]
+Values = TypeVar("Values", Array, "Tensor")
 Forward = Callable[[Array, Array, Array], tuple[Array, Array]]  # one step: (obs, state, starts) -> (outputs, state)
 Saved = tuple[dict[str, Any], dict[str, Array]]  # a state for a checkpoint: JSON values and arrays
 Shapes = dict[str, tuple[tuple[int, ...], np.dtype[Any]]]
+
+
+def get_library(array: object) -> Any:
+    """Return NumPy for an array and torch for a tensor, for the functions that both have under one name."""
+    return np if isinstance(array, np.ndarray) else sys.modules["torch"]
 
 
 class Step(NamedTuple):
@@ -376,11 +383,12 @@ class Batch:
 PRIORITY_ETA = 0.9  # priority = eta * max |TD error| + (1 - eta) * mean |TD error| (R2D2, sec. 2.3)
 
 
-def compute_priorities(error: Array, valid: Array) -> Array:
+def compute_priorities(error: Values, valid: Values) -> Values:
     """Compute the priorities `[N]` of sequences from their TD errors `[L, N]`."""
-    size = np.where(valid, np.abs(error), 0)
-    mean = size.sum(0) / np.maximum(valid.sum(0), 1)
-    return np.asarray(PRIORITY_ETA * size.max(0) + (1 - PRIORITY_ETA) * mean)
+    xp = get_library(error)
+    size = xp.where(valid, abs(error), 0)
+    mean = size.sum(0) / valid.sum(0).clip(min=1)
+    return PRIORITY_ETA * xp.amax(size, 0) + (1 - PRIORITY_ETA) * mean  # type: ignore[no-any-return]
 
 
 @dataclass

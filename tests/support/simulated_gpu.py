@@ -3,22 +3,29 @@
 As on the hardware, these fail: operands on both sides, NumPy views, a CPU generator, use after a fork, and float64 or
 pinned memory with MPS. An asynchronous download holds NaN until the stream is synchronized, and an upload on another
 stream must be awaited and recorded. As with cuDNN, an RNN needs a contiguous state, and has no gradient in `eval()`
-mode and no second derivative. It does not imitate cuDNN's arithmetic, autocast, memory limits or speed.
+mode and no second derivative. A CUDA graph records torch's operations and changes nothing; its replay runs them on
+the same memory, without the Python code. A capture refuses a wait, and a copy from or to pageable memory. It does
+not imitate cuDNN's arithmetic, autocast, memory limits or speed.
 """
 
 from __future__ import annotations
 
 import os
 import threading
+import time
 from collections import Counter
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import torch
 from torch import Tensor
 from torch.overrides import TorchFunctionMode
+from torch.utils._python_dispatch import TorchDispatchMode
+from torch.utils._pytree import tree_map_only
 
+__name__ = "torch.simulated_gpu"  # the checks of a graph are to take this code for torch's, and not for the user's
 SITE = Path(__file__).with_name("with_gpu")
 # Their result, or its shape, depends on the data.
 BLOCKING = {"item", "tolist", "__bool__", "__float__", "__int__", "__index__", "nonzero", "equal", "unique"}
@@ -80,18 +87,122 @@ def run_as_cudnn(function, inputs, *arguments):
 
 
 class Stream:
-    def __init__(self, gpu):
+    def __init__(self, gpu, priority=None):
+        """One with a `priority` is a thread's own, and not one for uploads."""
         self.gpu, self.uploads, self.downloads = gpu, [], []
+        self.is_lane = priority is not None
 
     def wait_stream(self, other):
         while other.uploads:
             other.uploads.pop()["missing"].discard("wait_stream")
 
     def synchronize(self):
-        self.gpu.counts["synchronizations"] += 1
-        while self.downloads:
-            destination, values = self.downloads.pop()
-            destination.copy_(values)
+        self.gpu.count_wait()
+        self.finish(len(self.downloads))
+
+    def finish(self, count):
+        with torch._C.DisableTorchFunction():
+            for index, (destination, values) in enumerate(self.downloads[:count]):
+                if not any(
+                    later.data_ptr() == destination.data_ptr() for later, _ in self.downloads[index + 1 : count]
+                ):
+                    destination.copy_(values)
+        del self.downloads[:count]
+
+
+class Event:
+    """The device is behind the host: the first query finds the work unfinished."""
+
+    def __init__(self, **options):
+        self.queries = 0
+
+    def record(self, stream):
+        self.stream, self.pending, self.time = stream, list(stream.downloads), time.perf_counter()
+
+    def query(self):
+        self.queries += 1
+        if self.queries > 1:
+            self.finish()
+        return self.queries > 1
+
+    def synchronize(self):
+        self.stream.gpu.count_wait()
+        self.finish()
+
+    def finish(self):
+        self.stream.finish(sum(any(each is own for own in self.pending) for each in self.stream.downloads))
+
+    def elapsed_time(self, end):
+        return 1000 * (end.time - self.time)
+
+
+class Graph(TorchDispatchMode):
+    def __init__(self, gpu):
+        super().__init__()
+        self.gpu, self.steps, self.saved, self.made, self.is_paused = gpu, [], {}, set(), False
+
+    def capture_begin(self, pool=None, capture_error_mode="global"):
+        if not self.gpu.local.streams[-1].is_lane:
+            raise RuntimeError("CUDA graphs must be captured on a non-default stream")
+        self.generator = torch.get_rng_state()
+        self.gpu.local.graph = self
+        self.__enter__()
+
+    def capture_end(self):
+        self.__exit__(None, None, None)
+        self.gpu.local.graph = None
+        with torch._C.DisableTorchFunction():
+            for storage, values in self.saved.values():
+                storage.copy_(values)
+        self.saved = {}
+        torch.set_rng_state(self.generator)
+
+    @contextmanager
+    def pause(self):
+        """Run what a graph does not record, as the work of the host."""
+        before, self.is_paused = self.is_paused, True
+        try:
+            yield
+        finally:
+            self.is_paused = before
+
+    def __torch_dispatch__(self, function, types, arguments=(), options=None):
+        options = options or {}
+        with torch._C.DisableTorchFunction():
+            if self.is_paused or function.is_view:
+                return function(*arguments, **options)
+            named = dict(zip((each.name for each in function._schema.arguments), arguments, strict=False)) | options
+            written = [each.name for each in function._schema.arguments if each.alias_info and each.alias_info.is_write]
+            for tensor in find_tensors([named.get(name) for name in written]):
+                storage = tensor.untyped_storage()
+                if storage.data_ptr() not in self.made and storage.data_ptr() not in self.saved:
+                    self.saved[storage.data_ptr()] = storage, storage.clone()
+            result = function(*arguments, **options)
+            if torch.Tag.inplace_view in function.tags:
+                return result
+            outputs = [] if written else list(find_tensors([result]))
+            self.made |= {tensor.untyped_storage().data_ptr() for tensor in outputs}
+            arguments, options, outputs = tree_map_only(Tensor, view_memory, (arguments, options, outputs))
+            self.steps.append(partial(repeat_operation, function, arguments, options, outputs))
+        return result
+
+    def replay(self):
+        self.gpu.counts["launches"] += 1
+        with torch._C.DisableTorchFunction(), torch.no_grad():
+            for step in self.steps:
+                step()
+
+
+def view_memory(tensor):
+    """A kernel keeps addresses and strides, whatever becomes of the tensor."""
+    return torch.empty(0, dtype=tensor.dtype).set_(
+        tensor.untyped_storage(), tensor.storage_offset(), tensor.shape, tensor.stride()
+    )
+
+
+def repeat_operation(function, arguments, options, outputs):
+    for output, values in zip(outputs, find_tensors([function(*arguments, **options)]), strict=False):
+        output.copy_(values)
 
 
 class SimulatedGpu(TorchFunctionMode):
@@ -100,7 +211,7 @@ class SimulatedGpu(TorchFunctionMode):
     def __init__(self, kind="cuda"):
         super().__init__()
         self.device, self.counts, self.seeds = torch.device(kind, 0), Counter(), []
-        self.owner, self.local = None, threading.local()
+        self.owner, self.local, self.registered = None, threading.local(), {}
 
     def install(self, patch):
         """Replace torch's functions by means of `patch(object, name, value)`."""
@@ -110,7 +221,18 @@ class SimulatedGpu(TorchFunctionMode):
         patch(torch.cuda if cuda else torch.mps, "manual_seed", self.seeds.append)
         if cuda:
             patch(torch.cuda, "set_device", lambda device: self.claim())
-            patch(torch.cuda, "Stream", lambda device: Stream(self))
+            patch(torch.cuda, "Stream", lambda device, priority=None: Stream(self, priority))
+            patch(torch.cuda, "Event", Event)
+            patch(torch.cuda, "CUDAGraph", lambda: Graph(self))
+            patch(torch.cuda, "graph_pool_handle", object)
+            patch(torch.cuda, "synchronize", lambda device=None: self.local.streams[-1].synchronize())
+            patch(torch.cuda, "memory_reserved", lambda device: 2**20)
+            patch(torch.cuda, "get_rng_state", lambda device: torch.get_rng_state())
+            patch(torch.cuda, "set_rng_state", lambda state, device: torch.set_rng_state(state))
+            patch(torch.cuda, "get_sync_debug_mode", lambda: self.local.sync_mode)
+            patch(torch.cuda, "set_sync_debug_mode", partial(setattr, self.local, "sync_mode"))
+            runtime = SimpleNamespace(cudaHostRegister=self.register, cudaHostUnregister=self.registered.pop)
+            patch(torch.cuda, "cudart", lambda: runtime)
             patch(torch.cuda, "current_stream", lambda device=None: self.local.streams[-1])
             patch(torch.cuda, "stream", self.use_stream)
             patch(Tensor, "record_stream", lambda tensor, stream: tags(tensor)["missing"].discard("record_stream"))
@@ -118,20 +240,25 @@ class SimulatedGpu(TorchFunctionMode):
 
     def enter(self):
         if not vars(self.local):
-            self.local.streams = [Stream(self)]
+            self.local.streams, self.local.graph, self.local.sync_mode = [Stream(self)], None, 0
             self.__enter__()
 
     def leave(self):
-        if vars(self.local).pop("streams", None):
+        if vars(self.local):
+            vars(self.local).clear()
             self.__exit__(None, None, None)
 
     @contextmanager
     def use_stream(self, stream):
         self.local.streams.append(stream)
-        yield
-        self.local.streams.pop()
+        try:
+            yield
+        finally:
+            self.local.streams.pop()
 
     def claim(self):
+        if self.owner is None and (folder := os.environ.get("SIMULATED_GPU_CONTEXTS")):
+            (Path(folder) / str(os.getpid())).touch()
         self.owner = self.owner or os.getpid()
         if self.owner != os.getpid():
             raise RuntimeError("Cannot re-initialize CUDA in forked subprocess")
@@ -143,18 +270,62 @@ class SimulatedGpu(TorchFunctionMode):
         tags(tensor)[what] = True
         return tensor
 
-    def count_transfer(self, tensor, blocking=True):
-        self.counts["bytes"] += tensor.numel() * tensor.element_size()
-        self.counts["synchronizations"] += bool(blocking and tensor.numel())
+    def register(self, address, size, flags):
+        self.claim()
+        self.registered[address] = size
+        return 0
+
+    def is_pinned(self, tensor):
+        is_registered = any(0 <= tensor.data_ptr() - address < size for address, size in self.registered.items())
+        return is_registered or "pinned" in tags(tensor)
+
+    def count_wait(self):
+        if self.local.graph is not None:
+            raise RuntimeError("CUDA error: operation not permitted when stream is capturing")
+        if self.local.sync_mode == "error":
+            raise RuntimeError("called a synchronizing CUDA operation")
+        self.counts["synchronizations"] += 1
+
+    def count_transfer(self, tensor, blocking=True, is_download=False):
+        if blocking and tensor.numel():
+            self.count_wait()
+        self.counts["bytes"] += tensor.nbytes
+        self.counts["downloaded bytes" if is_download else "uploaded bytes"] += tensor.nbytes
+        self.counts["downloads" if is_download else "uploads"] += 1
+
+    def copy_across(self, destination, source, non_blocking=False):
+        """Imitate `copy_` between the sides. A graph repeats it."""
+        is_download, graph = is_remote(source), self.local.graph
+        is_direct = non_blocking and self.is_pinned(destination if is_download else source)
+
+        def copy():
+            self.count_transfer(destination, not is_direct, is_download)
+            if is_direct and is_download:
+                stream = self.local.streams[-1]
+                if not any(each.data_ptr() == destination.data_ptr() for each, _ in stream.downloads):
+                    destination.fill_(torch.nan if destination.is_floating_point() else 0)
+                stream.downloads.append((destination, source.clone()))
+            else:
+                destination.copy_(source)
+
+        if graph is not None and is_direct:
+            graph.steps.append(copy)
+        else:
+            self.counts["launches"] += 1
+            copy()
+        return destination
 
     def transfer(self, tensor, non_blocking):
         """Copy a tensor to the other side. An upload from pageable memory may block."""
         copy, streams = tensor.clone(), self.local.streams
-        self.count_transfer(tensor, not (non_blocking and (is_remote(tensor) or "pinned" in tags(tensor))))
+        self.count_transfer(
+            tensor, not (non_blocking and (is_remote(tensor) or self.is_pinned(tensor))), is_remote(tensor)
+        )
+        self.counts["launches"] += 1
         if copy.requires_grad:
             copy.register_hook(lambda gradient: None if gradient is None else self.count_transfer(gradient))
         if not is_remote(tensor):
-            if len(streams) > 1:
+            if len(streams) > 1 and not streams[-1].is_lane:
                 tags(copy)["missing"] = {"wait_stream", "record_stream"}
                 streams[-1].uploads.append(tags(copy))
             return self.tag(copy)
@@ -191,11 +362,18 @@ class SimulatedGpu(TorchFunctionMode):
             return self.transfer(made, False) if name in ("tensor", "as_tensor") else self.tag(made)
         operands = list(find_tensors([*arguments, *options.values()]))
         if not any(map(is_remote, operands)):
-            return function(*arguments, **options)
+            with nullcontext() if self.local.graph is None else self.local.graph.pause():
+                return function(*arguments, **options)
+        if name == "copy_" and is_remote(operands[0]) != is_remote(operands[1]):
+            return self.copy_across(*arguments, **options)
         self.check(name, operands, options)
         if name in RNNS and self.device.type == "cuda" and torch.backends.cudnn.enabled:
             function = partial(run_as_cudnn, function)
         result = function(*arguments, **options)
+        inputs = {tensor.untyped_storage().data_ptr() for tensor in operands}
+        is_new = any(tensor.untyped_storage().data_ptr() not in inputs for tensor in find_tensors([result]))
+        is_in_place = (name.endswith("_") and not name.endswith("__")) or name.startswith(("__i", "__setitem"))
+        self.counts["launches"] += self.local.graph is None and (is_new or is_in_place)
         if name not in ("copy_", "expand_as", "view_as"):
             for tensor in find_tensors([result]):
                 self.tag(tensor)
@@ -210,10 +388,11 @@ class SimulatedGpu(TorchFunctionMode):
         if missing := [call for tensor in operands for call in tags(tensor).get("missing", ())]:
             raise RuntimeError(f"{name} uses a tensor of another stream without {missing}")
         local, indexes = [tensor for tensor in operands if not is_remote(tensor)], name.endswith("etitem__")
-        if name == "copy_" or (indexes and is_remote(operands[0])):
+        if indexes and is_remote(operands[0]):
             for tensor in local:
                 self.count_transfer(tensor)
         elif any(tensor.dim() for tensor in local) and name not in ("expand_as", "view_as"):
             raise RuntimeError(f"{name}: expected all tensors to be on the same device")
         by_mask = indexes and any(tensor.dtype == torch.bool for tensor in operands[1:])
-        self.counts["synchronizations"] += name in BLOCKING or by_mask or (name == "where" and bool(local))
+        if name in BLOCKING or by_mask or (name == "where" and local):
+            self.count_wait()

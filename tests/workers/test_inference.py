@@ -13,6 +13,7 @@ import numpy as np
 import pytest
 import torch
 from harness import until
+from slipstream.workers.inference_server import RequestBatcher, infer, make_desk
 
 from slipstream.assembly import store_contents
 from slipstream.assembly.pipeline import make_sink
@@ -28,7 +29,6 @@ from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Header, Word
 from slipstream.store.parameters import Segment, Store, initialize
 from slipstream.workers.actor import Actor, ask, mark_oldest_version
-from slipstream.workers.inference_server import RequestBatcher, infer, make_desk
 from slipstream.workers.job import Job
 
 

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 
 from slipstream.algos._tensor_loss import tensor_loss as tensor_loss
+from slipstream.algos._tensor_loss import tensor_prepare as tensor_prepare
 
 
 def former_names(algorithm: str) -> Callable[[str], object]:

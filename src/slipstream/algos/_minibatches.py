@@ -42,7 +42,7 @@ def into_minibatches(
     if hyper.normalize_advantages and hyper.normalize_over == "rollout":
         estimates |= {
             "unscaled": advantage,
-            "advantage": normalized(advantage, r.valid, policy.networks(r.obs), np.std),
+            "advantage": normalized(advantage, r.valid, policy.networks(r.obs)),
         }
     if beyond_magnet is not None and r.samples:
         estimates["beyond_magnet"] = np.where(r.valid, beyond_magnet, 0)
@@ -59,6 +59,8 @@ def into_minibatches(
         data["obs"] = r.obs[:T]
     else:  # frames are not copied
         data["places"] = r.index_frames()[:T]
+    if not isinstance(advantage, np.ndarray):
+        return _order_tensors(hyper, data, r.state)
     if policy.state_size:
         data = {k: v.copy() for k, v in data.items()}  # the rollout is overwritten by the next one
         state = r.state.copy()
@@ -78,6 +80,20 @@ def into_minibatches(
     if "places" in data:
         data["frames"] = r.obs.reshape(-1, *r.obs.shape[2:])
     return {**data, "state": state, "order": order.reshape(hyper.epochs * parts, width)}
+
+
+def _order_tensors(hyper: Hyperparameters, data: dict[str, Any], state: Any) -> dict[str, Any]:
+    """Draw the order on the device. Invalid steps stay, so that all shapes are fixed."""
+    import torch
+
+    if not state.numel():
+        data = {name: tensor.flatten(0, 1)[None] for name, tensor in data.items()}
+        state = state.new_zeros(data["valid"].shape[1], 0)
+    columns = len(state)
+    parts = min(hyper.minibatches, columns)
+    order = torch.rand(hyper.epochs, columns, device=state.device).argsort(1)
+    order = torch.nn.functional.pad(order, (0, -columns % parts), value=-1)
+    return {**data, "state": state, "order": order.view(hyper.epochs, -1, parts).mT.flatten(0, 1)}
 
 
 def compute_entropy_bonus(log_prob: Array, valid: Array, floor: float) -> Array:

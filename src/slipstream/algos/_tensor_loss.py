@@ -1,15 +1,17 @@
-"""The decorator of a loss that takes tensors and returns tensors, and so runs on a device without waiting for it."""
+"""The decorators of the functions that take and return tensors, and so run on a device without waiting for it."""
 
 from __future__ import annotations
 
 import functools
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 if TYPE_CHECKING:
     from torch import Tensor
 
     from slipstream.nets.tensors import Terms
+
+Prepare = TypeVar("Prepare", bound=Callable[..., object])
 
 
 class TensorLoss:
@@ -36,3 +38,9 @@ class TensorLoss:
 def tensor_loss(function: Callable[..., tuple[Tensor, Terms]]) -> TensorLoss:
     """Declare that a loss gets its experience as the tensors of `nets/tensors.py`, and may return tensors as terms."""
     return TensorLoss(function)
+
+
+def tensor_prepare(function: Prepare) -> Prepare:
+    """Declare that a `prepare` also takes a rollout of tensors, which it gets where that lies on a device."""
+    vars(function)["TAKES_TENSORS"] = True
+    return function

@@ -10,8 +10,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal
 
-import numpy as np
-
 from slipstream.algos import impala, tensor_loss
 from slipstream.config.declarations import check_declared_ranges, option, requires
 from slipstream.config.options import HAS_EPSILON, HAS_REPLAYS, HAS_SCHEDULES, USES_RMSPROP
@@ -129,8 +127,8 @@ def loss(
     r, T = rollout, len(rollout.action)
     (params, value), _ = policy(r.observations(), r.state, r.starts, carry=False)
     log_prob, entropy = log_prob_and_entropy(policy.head, params[:T], r.action, r.mask)
-    advantage, target = r.scan(
-        lambda values, own: advantages(hyper, r.host, values, policy.networks(r.host.obs), own), value, log_prob
+    advantage, target = r.estimate(
+        lambda whole, values, own: advantages(hyper, whole, values, policy.networks(whole.obs), own), value, log_prob
     )
     weight = r.valid / max(1, r.samples) * (1 if r.weight is None else r.weight)
     beta = scheduled(hyper.entropy, hyper.entropy_schedule, steps, hyper.schedule_steps or horizon)
@@ -184,5 +182,5 @@ def advantages(
     if r.bonus is not None:
         advantage = advantage + r.bonus
     if hyper.normalize_advantages and r.samples > 1:
-        advantage = normalized(advantage, r.valid, networks, np.std)
+        advantage = normalized(advantage, r.valid, networks)
     return advantage, target

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from slipstream.algos import ppo
+from slipstream.algos import ppo, tensor_prepare
 from slipstream.algos.ppo import (
     BONUS,
     advantage_sums,
@@ -70,6 +70,7 @@ class Hyperparameters(ppo.Hyperparameters):
 
 
 @compiled_twin("algos/compiled/ppo.py:prepare_off_policy")
+@tensor_prepare
 def prepare(
     hyper: Hyperparameters, policy: Policy, rollout: Rollout, rng: np.random.Generator, magnet: Policy | None = None
 ) -> dict[str, Array]:
@@ -85,7 +86,7 @@ def prepare(
     estimates = {
         **ppo.old_policies(hyper, rollout, log_prob),
         "value": predicted[:-1],
-        "advantage": trace.delta + np.float32(hyper.gae_lambda) * trace.carried,
+        "advantage": trace.delta + trace.carried * np.float32(hyper.gae_lambda),
         "target": predicted[:-1] + trace.change,
     }
     return ppo.into_minibatches(

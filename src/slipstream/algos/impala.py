@@ -111,7 +111,7 @@ def loss(
     r, T = rollout, len(rollout.action)
     (params, value), _ = policy(r.observations(), r.state, r.starts, carry=False)
     log_prob, entropy = log_prob_and_entropy(policy.head, params[:T], r.action, r.mask)
-    change, delta, carried, rho = r.scan(partial(_compute_traces, hyper, r.host), value, log_prob)
+    change, delta, carried, rho = r.estimate(partial(_compute_traces, hyper), value, log_prob)
     target = value[:T].detach() + change
 
     weight = r.valid / max(1, r.samples) * (1 if r.weight is None else r.weight)

@@ -13,12 +13,11 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
-from functools import partial
 from typing import TYPE_CHECKING, Literal
 
 import numpy as np
 
-from slipstream.algos import tensor_loss
+from slipstream.algos import tensor_loss, tensor_prepare
 from slipstream.algos._minibatches import advantage_sums as advantage_sums
 from slipstream.algos._minibatches import into_minibatches as into_minibatches
 from slipstream.algos._minibatches import minibatch as minibatch
@@ -136,13 +135,14 @@ def magnet_update(hyper: Hyperparameters) -> float | None:
 
 
 @compiled_twin("algos/compiled/ppo.py:prepare")
+@tensor_prepare
 def prepare(
     hyper: Hyperparameters, policy: Policy, rollout: Rollout, rng: np.random.Generator, magnet: Policy | None = None
 ) -> dict[str, Array]:
     """Prepare a rollout for minibatching: log-probabilities, values, advantages, targets and order.
 
     A feed-forward policy gets the valid steps as `[1, samples, ...]`. A recurrent policy gets whole sequences, `[T, B,
-    ...]`. `order` holds each minibatch's columns, padded with -1.
+    ...]`. `order` holds each minibatch's columns, padded with -1. On a device all arrays are tensors.
     """
     r, T = rollout, len(rollout.action)
     log_prob, predicted = log_probs_and_values(policy, rollout)
@@ -186,11 +186,11 @@ def log_probs_and_values(policy: Policy, rollout: Rollout) -> tuple[Array, Array
     from slipstream.nets.tensors import RolloutTensors
     from slipstream.nets.transfers import download
 
-    r = RolloutTensors(rollout, next(policy.parameters()).device)
+    r = rollout if isinstance(rollout, RolloutTensors) else RolloutTensors(rollout, next(policy.parameters()).device)
     with torch.no_grad():
         (params, value), _ = policy(r.observations(), r.state, r.starts, carry=False)
         log_prob, _ = log_prob_and_entropy(policy.head, params[:-1], r.action, r.mask)
-    log_probs, values = download([log_prob, value])
+    log_probs, values = (log_prob, value) if r is rollout else download([log_prob, value])
     return log_probs, values
 
 
@@ -228,7 +228,7 @@ def loss(
     log_prob, entropy = log_prob_and_entropy(policy.head, params, batch["action"], batch.get("mask"))
     advantage = batch["advantage"]
     if hyper.normalize_advantages and hyper.normalize_over == "minibatch":
-        advantage = normalized(advantage, valid, policy.networks(batch["obs"]), partial(torch.std, correction=0))
+        advantage = normalized(advantage, valid, policy.networks(batch["obs"]))
     # Invalid steps hold arbitrary values; their ratio must not become 0 * inf.
     old_log_prob = batch["log_prob"]
     if "proximal" in batch:

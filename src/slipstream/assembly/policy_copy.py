@@ -5,12 +5,13 @@ from __future__ import annotations
 from slipstream.assembly.environment import Described
 from slipstream.assembly.exploration import make_exploration
 from slipstream.assembly.features import list_features
-from slipstream.assembly.flat_network import AnyNetwork
+from slipstream.assembly.flat_network import AnyNetwork, FlatNetwork
 from slipstream.assembly.networks.network import magnet_update, make_flat_network, target_update
 from slipstream.assembly.normalization import make_normalizer
 from slipstream.config.metrics import list_constraints
 from slipstream.config.run import Run
 from slipstream.config.user_code.user_objects import UserObjects
+from slipstream.experience.inference_client import InferenceClient
 from slipstream.experience.lagrangian import GRADUAL_GAINS, IMMEDIATE_GAINS, Lagrangian
 from slipstream.store.layout import Snapshot
 
@@ -18,9 +19,14 @@ from slipstream.store.layout import Snapshot
 class PolicyCopy:
     """A process's copy of the policy. A pull fills `snapshot.weights`, on which `network` computes."""
 
-    def __init__(self, run: Run, objects: UserObjects, env: Described, learns: bool) -> None:
-        """If it `learns`, the copy also has gradients, and the algorithm's target network."""
-        self.flat = make_flat_network(run, objects, env, learns)
+    def __init__(
+        self, run: Run, objects: UserObjects, env: Described, learns: bool, client: InferenceClient | None = None
+    ) -> None:
+        """If it `learns`, the copy also has gradients and a target network. With a `client` it has no weights."""
+        if client is None:
+            self.flat = make_flat_network(run, objects, env, learns)
+        else:
+            self.flat = FlatNetwork(client, client.weights, client.weights, client.pieces, run)
         self.network = self.flat.network
         self.pieces = self.flat.pieces
         self.gradient = self.flat.gradient
@@ -48,6 +54,8 @@ class PolicyCopy:
         self.snapshot = Snapshot(self.flat.weights, self.exploration_offset + self.exploration.size, followed)
 
         self.trainable = len(self.gradient)  # the weights from this offset on are frozen
+        if client is not None:
+            return
         for feature in list_features(run):
             self.trainable = feature.count_trainable_weights(self.pieces) or self.trainable
 

@@ -21,7 +21,7 @@ from slipstream.store.step_size import StepSize
 
 def make_compressor(run: Run, worker: int, incarnation: int, size: int) -> compression.Compressor | None:
     """Make a worker's gradient compressor, or return None without compression."""
-    if run.compress == "none":
+    if run.compress == "none" or run.has_owner:
         return None
     return compression.make(run.compress, size, derive_seeds(run, Role.COMPRESSION, worker, incarnation))
 

@@ -38,7 +38,7 @@ HAS_SMALL_POLICY = requires(
 )
 FLAT_AGENTS = "is incompatible with hierarchy.every, whose levels have a network each"
 IS_SERVED = requires("run.named_rule.served", "is an option of update: server, not of {run.update!r}", hides=True)
-IS_GOSSIP = requires("run.update_rule.replicated", "is an option of update: gossip, not of {run.update!r}", hides=True)
+IS_GOSSIP = requires("run.named_rule.replicated", "is an option of update: gossip, not of {run.update!r}", hides=True)
 CAN_BE_STALE = excludes(
     "run.update_rule.replicated",
     "is for stale gradients; under {run.update!r} each is applied to the weights it came from",
@@ -58,7 +58,8 @@ HAS_QUEUE = excludes(
 SCHEDULED = "is incompatible with split.schedule: {run.split.schedule}"
 NO_SCHEDULE = excludes("run.split.schedule", SCHEDULED)
 NO_ROUNDS = excludes("run.split.schedule", SCHEDULED, among=("rounds",))
-HAS_INFERENCE_SERVER = requires("run.split.inference", "is an option of split.inference: server", among=("server",))
+HAS_INFERENCE_SERVER = requires("run.is_served", "is an option of split.inference: server")
+HAS_OWN_GRADIENTS = excludes("run.has_owner", "one process computes and applies all gradients on the device")
 ONE_MACHINE = excludes("run.cluster", "needs shared memory or files, so it is incompatible with cluster: {run.cluster}")
 USES_RMSPROP = requires("run.algo.optimizer", "algo.optimizer is {run.algo.optimizer}", among=("rmsprop",))
 HAS_EPSILON = excludes("run.algo.optimizer", "algo.optimizer is sgd", among=("sgd",))
@@ -328,20 +329,22 @@ class Rule:
 
     quorum: int = option(1, AT_LEAST_ONE, needs=(IS_SERVED,))
     """Number of gradients that the parameter server averages into one update."""
-    max_staleness: int | None = option(None, at_least(0), needs=(IS_SERVED,))
+    max_staleness: int | None = option(None, at_least(0), needs=(IS_SERVED,), acts_if=(HAS_OWN_GRADIENTS,))
     """Under `server`, the rollouts by which a worker may lead the slowest one; none: unbounded."""
-    stale: Literal["accept", "scale", "drop"] = option("accept", needs=(IS_SERVED,))
+    stale: Literal["accept", "scale", "drop"] = option("accept", needs=(IS_SERVED,), acts_if=(HAS_OWN_GRADIENTS,))
     """What the parameter server does with a stale gradient: accept it, scale it by 1 / (1 + staleness), or drop it."""
-    pipeline: int = option(0, at_least(0), needs=(IS_SERVED,))
+    pipeline: int = option(0, at_least(0), needs=(IS_SERVED,), acts_if=(HAS_OWN_GRADIENTS,))
     """Number of a worker's gradients that may be in flight to the parameter server. 0: 2 if several workers run fully
     asynchronously, else 1."""
-    neighbours: Literal["random", "ring"] = option("random", needs=(IS_GOSSIP,))
+    neighbours: Literal["random", "ring"] = option("random", needs=(IS_GOSSIP,), acts_if=(HAS_OWN_GRADIENTS,))
     """Gossip topology: average with a random worker, or with the two ring neighbours in turn."""
-    every: int = option(1, AT_LEAST_ONE, needs=(IS_GOSSIP,))
+    every: int = option(1, AT_LEAST_ONE, needs=(IS_GOSSIP,), acts_if=(HAS_OWN_GRADIENTS,))
     """Number of a worker's updates between gossip averages."""
-    staleness_scaling: bool = option(False, needs=(CAN_BE_STALE,))
+    staleness_scaling: bool = option(False, needs=(CAN_BE_STALE,), acts_if=(HAS_OWN_GRADIENTS,))
     """Divide the learning rate by 1 + staleness (Zhang et al. 2015, arXiv 1511.05950)."""
-    delay_compensation: Literal["none", "constant", "adaptive"] = option("none", needs=(CAN_BE_STALE,))
+    delay_compensation: Literal["none", "constant", "adaptive"] = option(
+        "none", needs=(CAN_BE_STALE,), acts_if=(HAS_OWN_GRADIENTS,)
+    )
     """First-order correction of stale gradients (DC-ASGD, Zheng et al. 2017, arXiv 1609.08326)."""
     delay_lambda: float = option(
         0.04,
@@ -390,7 +393,7 @@ class Split:
     max_lag: int = option(64, AT_LEAST_ONE, needs=(HAS_LEARNER, HAS_QUEUE, NO_SCHEDULE))
     """Largest policy lag, in updates; the learner waits for slow actors to keep it."""
     threads: int = option(1, AT_LEAST_ONE, needs=(HAS_LEARNER,))
-    """Number of torch's threads in the learner and in the inference server."""
+    """Number of torch's threads in the learner."""
     shards: int = option(
         1,
         Range(1, 64, "is not between 1 and 64"),
@@ -407,7 +410,8 @@ class Split:
             excludes("run.adds_ucb_to_q_values", "is incompatible with explore: ucb: it returns only the Q-values"),
         ),
     )
-    """Where actors' forward passes run: local, in each actor; or server, batched on `device`. auto: local."""
+    """Where actors' forward passes run: local, in each actor; or server, batched in the learner's process on `device`.
+    auto: server on a GPU, except with a replay buffer, on a cluster, and in rounds."""
     inference_batch: int = option(0, NOT_NEGATIVE, needs=(HAS_INFERENCE_SERVER, HAS_LEARNER))
     """Largest number of observations in a forward pass of the inference server; 0: no limit."""
     inference_wait: float = option(0.0, NOT_NEGATIVE, needs=(HAS_INFERENCE_SERVER, HAS_LEARNER))

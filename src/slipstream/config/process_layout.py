@@ -27,7 +27,7 @@ class ProcessLayout:
     """The processes of a run; `Run.processes` decides it.
 
     Attributes:
-        hub_kinds: the processes besides the workers, in the order of their seats: server, learner or inference.
+        hub_kinds: the processes besides the workers, in the order of their seats: server or learner.
         joint_batch: several workers compute each update together, as one worker would from their whole batch.
     """
 
@@ -52,5 +52,4 @@ class ProcessLayout:
     @property
     def hubs(self) -> tuple[str, ...]:
         """The names of the processes besides the workers."""
-        names = {"inference": "inference server"}
-        return tuple(names.get(kind, f"{kind} {n}" if n > 1 else kind) for n, kind in enumerate(self.hub_kinds, 1))
+        return tuple(f"{kind} {n}" if n > 1 else kind for n, kind in enumerate(self.hub_kinds, 1))

@@ -104,17 +104,24 @@ class Run(RunOptions):
 
     @property
     def update_rule(self) -> UpdateRule:
-        """The update rule that the run uses."""
-        return find_rule("server" if self.server_waits else self.update)
+        """The update rule that the run uses. The owner of a device is the only process that writes the weights."""
+        return find_rule("lock") if self.has_owner else self.host_rule
+
+    @property
+    def host_rule(self) -> UpdateRule:
+        """The update rule that the run would use without a device."""
+        return find_rule("server" if self.cluster and self.update == "sync" else self.update)
 
     @property
     def server_waits(self) -> bool:
         """Whether a server waits for every worker, as under `sync` on a cluster, which has no shared barrier."""
-        return bool(self.cluster) and self.update == "sync"
+        return bool(self.cluster) and self.update == "sync" and not self.has_owner
 
     @property
     def rule_options(self) -> Rule:
         """The options in `rule`, completed by those that `update` implies."""
+        if self.has_owner:
+            return Rule()
         return replace(self.rule, quorum=self.worker_count, max_staleness=0) if self.server_waits else self.rule
 
     @property
@@ -139,9 +146,22 @@ class Run(RunOptions):
         return layout.has_learner or (self.worker_count > 1 and not self.update_rule.meets and not layout.joint_batch)
 
     @property
-    def stays_on_device(self) -> bool:
-        """Whether one learner keeps the weights on a GPU. The imitation of a clone adjusts gradients on the host."""
-        return self.device != "cpu" and self.processes.hub_kinds.count("learner") == 1 and not self.teacher
+    def has_owner(self) -> bool:
+        """Whether one process owns a device, on which it makes all updates; see `workers/device/`."""
+        return self.device not in ("cpu", "auto") or self.split.inference == "server"
+
+    @property
+    def is_served(self) -> bool:
+        """Whether that process also acts, so that actors only step their environments."""
+        if self.split.inference != "auto":
+            return self.split.inference == "server"
+        needs_own_weights = self.cluster or self.env == EXTERNAL or self.split.schedule == "rounds"
+        return self.has_owner and not (self.has_replay or needs_own_weights)
+
+    @property
+    def has_rule_on_device(self) -> bool:
+        """Whether that process makes the updates that workers would, in batches that follow the update rule."""
+        return self.has_owner and not self.traits.SPLIT and self.split.schedule is None
 
     @property
     def mixes_moves(self) -> bool:
@@ -162,7 +182,7 @@ class Run(RunOptions):
         rule = self.update_rule
         if rule.in_place or rule.replicated or rule.served:
             return f"under update: {self.update} weights and statistics do not change together"
-        if self.device != "cpu" or self.split.inference == "server":
+        if self.has_owner:
             return "a GPU or an inference server has weights without their statistics"
         return ""
 
@@ -321,7 +341,9 @@ class Run(RunOptions):
     @property
     def batch_rollouts(self) -> int:
         """Rollouts in a learner's batch."""
-        return self.worker_count if self.split.schedule == "rounds" else self.split.batch
+        if self.split.schedule == "rounds" or (self.has_rule_on_device and self.named_rule.meets):
+            return self.worker_count
+        return max(self.split.batch, self.rule.quorum) if self.has_rule_on_device else self.split.batch
 
     @property
     def slots_per_actor(self) -> int:
@@ -331,8 +353,12 @@ class Run(RunOptions):
         room for three times its part of a batch, so that it waits neither for the learner nor for slower actors.
         """
         s = self.split
+        if s.schedule == "rounds":
+            return s.queue + 1
+        if self.has_rule_on_device:
+            return max(s.queue + 1, -(-3 * self.batch_rollouts // self.worker_count))
         if s.schedule is not None:
-            return max(s.queue + 1, 3 * -(-s.batch // self.worker_count) if s.schedule == "independent" else 0)
+            return max(s.queue + 1, 3 * -(-self.batch_rollouts // self.worker_count))
         most = s.max_lag * s.batch // (self.updates_per_batch * self.worker_count)
         return min(s.queue + 1, most)
 

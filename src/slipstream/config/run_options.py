@@ -14,6 +14,7 @@ from slipstream.config.declarations import excludes, option, requires
 from slipstream.config.measured import Measured
 from slipstream.config.options import (
     FLAT_AGENTS,
+    HAS_OWN_GRADIENTS,
     ONE_MACHINE,
     Hierarchy,
     Limits,
@@ -63,11 +64,12 @@ class RunOptions:
         "none",
         needs=(
             requires(
-                "run.update_rule.served",
+                "run.host_rule.served",
                 "needs update: server; under {run.update!r} gradients are not sent anywhere",
                 hides=True,
             ),
         ),
+        acts_if=(HAS_OWN_GRADIENTS,),
     )
     """Gradient compression under the rule `server`: float16, bfloat16, int8, `qsgd:BITS` or `topk:FRACTION`."""
     workers: int | Literal["auto"] = option(
@@ -383,7 +385,7 @@ class RunOptions:
     """Compile the loss and acting with torch's compiler, on a CPU. Default: where the kernels do not cover them, and
     the run is long enough."""
     device: str = "cpu"
-    """Device for learning and the inference server: `cpu`, `cuda`, `cuda:N`, `mps`, or `auto` for a GPU that
+    """Device for learning and acting: `cpu`, `cuda`, `cuda:N`, `mps`, or `auto` for a GPU that
     works, if the network is large enough to gain from it."""
     net: Net = option(Net(), fixed=True, in_policy=True)
     """Network architecture."""

@@ -222,6 +222,10 @@ class Collector:
         if self.raw is not None:
             self.normalizer.observations(self.raw[t], out=seen)
         params, state = self.act(seen, state, r.starts[t])
+        return self._select_actions(t, params, obs_out), state
+
+    def _select_actions(self, t: int, params: Array, obs_out: Array) -> Array:
+        r = self.rollout
         action = self.selector.select(t, params, obs_out[t + self.stack - 1], self.rng, self.mask)
         r.action[t] = action
         if self.behaviour or self.mask is not None or r.mask is not None:
@@ -229,7 +233,7 @@ class Collector:
         if r.flip is not None:
             game: Any = self.env
             self.side[t], self.opponent[t] = game.side, game.opponent
-        return action, state
+        return action
 
     def _store_events(self, t: int, step: Step, state: Array) -> None:
         """Store what a step returned besides observations and rewards."""

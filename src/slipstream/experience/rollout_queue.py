@@ -25,15 +25,31 @@ from slipstream.store.parameters import Store
 from slipstream.store.running_stats import merge_each
 
 HEADER_WORDS = 8  # int64 of a slot's head: see `send`
+AT_THE_END = ("mask_after", "epsilon")  # of a rollout for Q-learning; its collector has arrays of its own for them
 
 
 def count_slot_bytes(arrays: Shapes, moments: int) -> int:
     """Bytes of a rollout in a ring."""
-    return (
-        pad_to_cache_line(8 * HEADER_WORDS)
-        + pad_to_cache_line(8 * moments)
-        + sum(pad_to_cache_line(_count_bytes(*v)) for v in arrays.values())
-    )
+    return pad_to_cache_line(8 * HEADER_WORDS) + pad_to_cache_line(8 * moments) + count_array_bytes(arrays)
+
+
+def count_array_bytes(arrays: Shapes) -> int:
+    """Count the bytes of arrays that lie as `view_arrays` has them."""
+    return sum(pad_to_cache_line(_count_bytes(*form)) for form in arrays.values())
+
+
+def get_column_axis(name: str) -> int:
+    """Return the axis of the environments in an array of a rollout."""
+    return 0 if name in ("state", *AT_THE_END) else 1
+
+
+def widen_shapes(arrays: Shapes, rollouts: int) -> Shapes:
+    """Return the arrays of so many rollouts whose columns lie side by side."""
+    widened: Shapes = {}
+    for name, (shape, dtype) in arrays.items():
+        axis = get_column_axis(name)
+        widened[name] = (*shape[:axis], shape[axis] * rollouts, *shape[axis + 1 :]), dtype
+    return widened
 
 
 def _count_bytes(shape: tuple[int, ...], dtype: np.dtype[Any]) -> int:
@@ -49,18 +65,29 @@ def view_arrays(memory: Any, at: int, arrays: Shapes) -> dict[str, Array]:
     return made
 
 
+def _locate_ring(store: Store, actor: int) -> int:
+    depth, size = store.layout.rollouts
+    return store.rollouts + actor * (2 * CACHE_LINE + depth * size)
+
+
+def open_rollout_tally(store: Store, actor: int) -> Tally:
+    """Open the two positions of an actor's ring."""
+    return Tally(store, actor, _locate_ring(store, actor), store.layout.rollouts[0])
+
+
 class RolloutRing:
     """Rollouts of one actor in shared memory; either end may be opened again at any time."""
 
     def __init__(self, store: Store, actor: int, arrays: Shapes, stack: int) -> None:
         self.store, layout = store, store.layout
         depth, size = layout.rollouts
-        origin = store.rollouts + actor * (2 * CACHE_LINE + depth * size)
-        self.tally = Tally(store, actor, origin, depth)
+        origin = _locate_ring(store, actor)
+        self.tally = open_rollout_tally(store, actor)
         self.slots: list[Rollout] = []
         self.numbers: list[Any] = []
         self.moments: list[NDArray[np.float64]] = []
         self.masks: list[Array | None] = []
+        self.ends: list[dict[str, Array]] = []
         for i in range(depth):
             at, memory = origin + 2 * CACHE_LINE + i * size, store.memory
             self.numbers.append(as_memoryview(np.frombuffer(memory, np.int64, HEADER_WORDS, at)))
@@ -69,6 +96,7 @@ class RolloutRing:
             at += pad_to_cache_line(8 * layout.moments)
             made = view_arrays(memory, at, arrays)
             self.masks.append(made.get("mask"))
+            self.ends.append({name: made[name] for name in AT_THE_END if name in made})
             self.slots.append(Rollout(**cast(Any, made), stack=stack))
 
     # -- the actor's end ---------------------------------------------------------------------------
@@ -104,6 +132,8 @@ class RolloutRing:
         self.moments[i][:] = rollout.moments
         if mask is not None and rollout.mask is not None and rollout.mask is not mask:
             mask[:] = rollout.mask
+        for name, array in self.ends[i].items():
+            array[:] = True if vars(rollout)[name] is None else vars(rollout)[name]
         self.tally.publish(number)
         return self.store.layout.rollouts[1]
 
@@ -138,31 +168,30 @@ class RolloutQueue:
         shape: tuple[int, ...],
         sizes: tuple[int, ...],
         rng: np.random.Generator,
+        in_place: bool = False,
     ) -> None:
-        """`arrays` are those of a rollout, `shape` that of an observation, `sizes` the parts of moments."""
+        """`arrays` are those of a rollout, `shape` that of an observation, `sizes` the parts of moments.
+
+        `in_place`: the frames are on a device, so a batch's `obs` has only the last ones.
+        """
         self.run, self.store, self.row, self.rng, self.shape, self.sizes = run, store, store.row, rng, shape, sizes
         self.rings = [RolloutRing(store, a, arrays, stack) for a in range(store.layout.actors)]
-        self.seen = [int(n) for n in store.current.applied]  # number of the last rollout of each that has been seen
+        # The number of each actor's last rollout that has been seen. A device releases rollouts before it publishes.
+        self.seen = [max(int(n), ring.tally.tail[0]) for n, ring in zip(store.current.applied, self.rings, strict=True)]
+        self.versions = [0] * len(self.rings)  # of that rollout
         self.queue: list[tuple[int, int, int]] = []  # (version, actor, number) that have arrived
         # (actor, number) in the batch; at first what a learner consumed that died before it acknowledged
         self.taken = tuple((a, n) for a, n in enumerate(self.seen) if n > self.rings[a].tally.tail[0])
         self.release()
         self.sources: tuple[Source, ...] = ()  # the same for the record
-        stacks_itself = find_algorithm(run.algorithm).takes_tensors
-        self.room = self._allocate_batch(
-            arrays, run.batch_rollouts, stack if run.stays_on_device and stacks_itself else 1
-        )
+        (steps, columns), dtype = arrays["reward"][0], arrays["obs"][1]
+        if in_place:
+            arrays = arrays | {"obs": ((1, *arrays["obs"][0][1:]), dtype)}
+        elif not (run.has_owner and find_algorithm(run.algorithm).takes_tensors):  # the loss needs whole observations
+            arrays, stack = arrays | {"obs": ((steps + 1, columns, *shape), dtype)}, 1
+        made = {name: allocate_aligned(*form) for name, form in widen_shapes(arrays, run.batch_rollouts).items()}
+        self.room = Rollout(**cast(Any, made), stack=stack)
         self.rollout = self.room  # the batch
-
-    def _allocate_batch(self, arrays: Shapes, rollouts: int, stack: int) -> Rollout:
-        """Allocate a batch: the rollouts' columns side by side. With `stack` 1 it holds whole observations."""
-        T, B = arrays["reward"][0]
-        whole = arrays if stack > 1 else {**arrays, "obs": ((T + 1, B, *self.shape), arrays["obs"][1])}
-        made: dict[str, Array] = {}
-        for name, (shape, dtype) in whole.items():
-            axis = 0 if name == "state" else 1
-            made[name] = allocate_aligned((*shape[:axis], shape[axis] * rollouts, *shape[axis + 1 :]), dtype)
-        return Rollout(**cast(Any, made), stack=stack)
 
     def collect(self, version: int, stopped: Callable[[], bool]) -> Rollout | None:
         """Return the next batch, or None if `stopped()` or if the queue is empty and no actor will send more for now.
@@ -187,8 +216,10 @@ class RolloutQueue:
         for actor, ring in enumerate(self.rings):
             while ring.tally.has_arrived(self.seen[actor]):
                 self.seen[actor] += 1
-                self.queue.append((ring.get_version(self.seen[actor]), actor, self.seen[actor]))
-        self.queue.sort()  # rollouts of an actor stay in order: its versions never fall
+                # An actor's rollouts stay in order, also where a device's successor begins with an earlier version.
+                self.versions[actor] = max(self.versions[actor], ring.get_version(self.seen[actor]))
+                self.queue.append((self.versions[actor], actor, self.seen[actor]))
+        self.queue.sort()
 
     def count_ready(self, version: int) -> int:
         """The number of rollouts to learn from now; 0 to wait.
@@ -227,7 +258,7 @@ class RolloutQueue:
         for behind, actor, number in chosen:
             parts.append(self.rings[actor].receive(number))
             row[Counter.TAKEN] += 1
-            row[Counter.LAG] += version - behind
+            row[Counter.LAG] += max(0, version - behind)
             row[Counter.LAG_MAX] = max(row[Counter.LAG_MAX], version - behind)
         self.taken = tuple((actor, number) for _, actor, number in chosen)
         self.rollout = concatenate_rollouts(parts, self.room, self.sizes)
@@ -263,15 +294,17 @@ def concatenate_rollouts(parts: list[Rollout], room: Rollout, sizes: tuple[int, 
     ends = np.cumsum(columns)
     made: Json = {"mask": room.mask} if any(p.mask is not None for p in parts) else {}
     made |= {n: a for n, a in vars(room).items() if isinstance(a, np.ndarray) and n not in ("moments", "mask")}
-    made = {name: a[: ends[-1]] if name == "state" else a[:, : ends[-1]] for name, a in made.items()}
+    made = {name: a[: ends[-1]] if get_column_axis(name) == 0 else a[:, : ends[-1]] for name, a in made.items()}
     moments = np.zeros_like(parts[0].moments)
     for part, begin, end in zip(parts, ends - columns, ends, strict=True):
         for name, to in made.items():
             source = getattr(part, name)
-            if name == "state":
+            if get_column_axis(name) == 0:
                 to[begin:end] = source
-            elif name == "obs" and room.stack == 1:
+            elif name == "obs" and room.stack < part.stack:
                 part.observations(out=to[:, begin:end])
+            elif name == "obs":
+                to[:, begin:end] = source[-len(to) :]
             else:
                 to[:, begin:end] = True if source is None else source  # no mask: all is allowed
         merge_each(moments, part.moments, sizes)

@@ -58,8 +58,8 @@ class RolloutReplay:
         """Whether no trajectory has a valid step."""
         return not self.priorities.any()
 
-    def add(self, rollout: Rollout) -> None:
-        """Copy a rollout over the oldest one. The loss has set its `error`."""
+    def add(self, rollout: Rollout) -> Array:
+        """Copy a rollout over the oldest one, and return its cells. The loss has set its `error`."""
         arrays = {name: vars(rollout)[name] for name in COLUMN_AXES if vars(rollout)[name] is not None}
         shapes = {name: self._scale_shape(name, array) for name, array in arrays.items()}
         if shapes != {name: array.shape for name, array in self.arrays.items()}:  # also after a resume with others
@@ -73,7 +73,9 @@ class RolloutReplay:
             axis = COLUMN_AXES[name]
             self.arrays[name].swapaxes(0, axis)[cells] = array.swapaxes(0, axis)
         self.added += 1
-        self.update_priorities(np.arange(cells.start, cells.stop), rollout)
+        written = np.arange(cells.start, cells.stop)
+        self.update_priorities(written, rollout)
+        return written
 
     def _scale_shape(self, name: str, array: Array) -> tuple[int, ...]:
         shape = list(array.shape)

@@ -6,6 +6,7 @@ from functools import cached_property
 
 import numpy as np
 
+from slipstream.config.process_layout import Topology
 from slipstream.experience.rollout_queue import RolloutQueue
 from slipstream.rollout import Array, Rollout
 from slipstream.store.layout import Word
@@ -54,7 +55,7 @@ class Independent(RolloutQueue):
     def count_ready(self, version: int) -> int:
         """Count a whole batch once it has arrived, or fewer rollouts after every actor has left."""
         self.poll()
-        size = self.run.split.batch
+        size = self.run.batch_rollouts
         return 0 if len(self.queue) < size and find_active_senders(self.store).any() else min(size, len(self.queue))
 
     def is_drained(self) -> bool:
@@ -74,8 +75,8 @@ class Independent(RolloutQueue):
         return batch
 
 
-SCHEDULES: dict[str | None, type[RolloutQueue]] = {
-    None: RolloutQueue,
-    "rounds": RoundSchedule,
-    "independent": Independent,
+SCHEDULES: dict[Topology, type[RolloutQueue]] = {
+    Topology.QUEUE: RolloutQueue,
+    Topology.ROUNDS: RoundSchedule,
+    Topology.INDEPENDENT: Independent,
 }

@@ -11,7 +11,6 @@ from typing import cast
 
 import numpy as np
 
-from slipstream.nets import device
 from slipstream.nets.cores import LSTM
 from slipstream.nets.kernels import lstm
 from slipstream.nets.kernels.definitions import find_edited_file
@@ -95,12 +94,3 @@ def is_plain_mlp(policy: Policy) -> bool:
     """Tell whether `make_compiled_forward` covers a policy."""
     has_mlps = all(isinstance(t, MLP) for t in (policy.torso, policy.value_torso or policy.torso))
     return has_mlps and (policy.core is None or isinstance(policy.core, LSTM)) and not find_edited_file()
-
-
-def make_device_forward(name: str, policy: Policy | MultiPolicy) -> tuple[Forward, Callable[[], None]]:
-    """A forward function on a device, and a function that copies new weights there."""
-    if name == "cpu":
-        return choose_forward(policy)[0], lambda: None
-    device.select_device(name)
-    twin = device.DeviceCopy(policy, device.find_device(name))
-    return make_torch_forward(twin.network)[0], twin.upload_weights

@@ -2,7 +2,7 @@
 
 `core(x, state, starts, carry) -> (features [T, B, out_features], state)`. The state is zeroed at an episode's start, in
 acting and learning. With `carry=False`, as in learning, the input state is returned and episodes are computed in
-parallel. `starts` is always on the CPU.
+parallel. `starts` is on the CPU, unless the call may be captured as a graph, which cannot branch on it.
 """
 
 from __future__ import annotations
@@ -49,6 +49,8 @@ class LSTM(nn.Module):
     @compiled_twin("nets/kernels/lstm.py")
     def forward(self, x: Tensor, state: Tensor, starts: Tensor, carry: bool = True) -> tuple[Tensor, Tensor]:
         """Outputs `[T, B, size]` and the state after the last step."""
+        if not starts.is_cpu:
+            return self._run_steps(x, state, starts)
         inside = len(starts) > 1 and bool(starts[1:].any())
         plain = x.device.type == "cpu" and x.dtype == torch.float32
         if plain and self.accelerator and (result := self.accelerator(self.cell, x, state, starts, carry)):
@@ -64,6 +66,23 @@ class LSTM(nn.Module):
             out, state = self._run(x[begin:end], state)
             outputs.append(out)
         return outputs[0] if len(outputs) == 1 else torch.cat(outputs), state
+
+    def _run_steps(self, x: Tensor, state: Tensor, starts: Tensor) -> tuple[Tensor, Tensor]:
+        """Run one layer of an LSTM or a GRU step by step, with operations that do not depend on `starts`."""
+        of_inputs, *others = self.cell.parameters()
+        if len(x) > 1:  # one product serves all timesteps, and torch's fused cell then gets it through the identity
+            x = x @ of_inputs.T
+            of_inputs = torch.eye(len(of_inputs), dtype=x.dtype, device=x.device)
+        parts = state.split(others[0].shape[1], 1)
+        outputs = []
+        for inputs, is_first in zip(x.unbind(), starts.unsqueeze(-1).unbind(), strict=True):
+            before = [torch.where(is_first, 0.0, part) for part in parts]
+            if len(parts) == 2:
+                parts = torch.lstm_cell(inputs, before, of_inputs, *others)
+            else:
+                parts = (torch.gru_cell(inputs, before[0], of_inputs, *others),)
+            outputs.append(parts[0])
+        return torch.stack(outputs), torch.cat(parts, 1)
 
     def _run(self, x: Tensor, state: Tensor) -> tuple[Tensor, Tensor]:
         h, c = (part.unsqueeze(0).contiguous() for part in state.chunk(2, -1))

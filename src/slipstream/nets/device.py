@@ -91,17 +91,12 @@ def find_device(name: str) -> torch.device:
     return torch.device(name)
 
 
-def select_device(name: str) -> bool:
-    """Make the device this thread's current one, and return whether memory that is copied to it should be pinned.
-
-    Pinning creates a CUDA context on the current device, which is otherwise GPU 0.
-    """
-    if name == "cpu":
-        return False
+def select_device(name: str) -> torch.device:
+    """Make the device this thread's current one. Pinning creates a CUDA context there, or else on GPU 0."""
     device = find_device(name)
     if device.type == "cuda" and device.index is not None:
         torch.cuda.set_device(device)
-    return device.type == "cuda"
+    return device
 
 
 def seed_device(name: str, seed: int) -> None:
@@ -115,36 +110,21 @@ def seed_device(name: str, seed: int) -> None:
 class DeviceCopy:
     """A network's copy on a device. It returns its outputs on the CPU if it got its observations from there."""
 
-    def __init__(self, home: Network, device: torch.device) -> None:
-        """`home` has been flattened."""
-        first = next(home.parameters())
-        assert first.grad is not None
-        self.home, self.home_gradient = (p.new_empty(0).set_(p.untyped_storage()) for p in (first.data, first.grad))
-        self.network, self.version = copy_module(home).to(device), -1
+    def __init__(self, home: Network, device: torch.device, spare: int = 0) -> None:
+        """Its flat `weights` end with `spare` further numbers."""
+        self.network = copy_module(home).to(device)
         _prepare_for_cudnn(self.network)
-        self.weights, self.gradient = flatten_on_device(self.network, device)
+        self.weights, self.gradient = flatten_on_device(self.network, device, spare)
         self.device = self.weights.device  # with its index
         self.called_from_host = False
         self.network.register_forward_pre_hook(self._upload_inputs)
         self.network.register_forward_hook(self._return_outputs)
 
     def _upload_inputs(self, module: nn.Module, inputs: tuple[Tensor, ...]) -> tuple[Tensor, ...]:
-        obs, state, *others = inputs  # `starts` stays on the CPU
+        obs, state, *others = inputs  # `starts` stays where it is
         self.called_from_host = obs.is_cpu
         return obs.to(self.device), state.to(self.device), *others
 
     def _return_outputs(self, module: nn.Module, inputs: object, outputs: Outputs) -> Outputs:
         (params, value), state = outputs
         return ((params.cpu(), value.cpu()), state.cpu()) if self.called_from_host else outputs
-
-    def upload_weights(self, version: int = -1) -> None:
-        """Copy the host's weights to the device and zero the gradient, unless the device has this `version`."""
-        if version == self.version != -1:
-            return
-        self.version = version
-        self.weights.copy_(self.home)
-        self.gradient.zero_()
-
-    def download_gradient(self) -> None:
-        """Copy the gradient to the host's network."""
-        self.home_gradient.copy_(self.gradient)

@@ -51,6 +51,25 @@ def log_prob_and_entropy(
     return log_prob, entropy
 
 
+def sample_actions(head: Head, params: Tensor, mask: Tensor | None, generator: torch.Generator | None) -> Tensor:
+    """Do what `distributions.sample` does for a policy gradient, on the device of `params [B, P]`."""
+    if head.family is not None:
+        return head.family.sample_tensors(params)  # type: ignore[no-any-return]
+    if head.kind == "gaussian":
+        mean, log_std = params.chunk(2, -1)
+        return mean + log_std.exp() * torch.empty_like(mean).normal_(generator=generator)
+    if head.kind == "mixed":
+        (choices, numbers), ((logits, _, allowed), (rest, _)) = head.halves, head.cut(params, mask=mask)
+        drawn = sample_actions(choices, logits, allowed, generator), sample_actions(numbers, rest, None, generator)
+        return torch.cat(drawn, -1)
+    scores = params - torch.empty_like(params).exponential_(generator=generator).log()  # Gumbel-max
+    if mask is not None:
+        scores = scores.masked_fill(~mask, -math.inf)
+    if head.kind == "categorical":
+        return scores.argmax(-1)
+    return torch.stack([scores[:, branch].argmax(-1) for branch in head.branches], -1)
+
+
 @compiled_twin("nets/kernels/c/distributions.h")
 def penalize_saturation(head: Head, params: Tensor, mask: Tensor | None, barrier: float, bound: float) -> Tensor:
     """Penalize outputs `[..., P]` so extreme that the policy gradient vanishes, and return the penalties `[...]`.

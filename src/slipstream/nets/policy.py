@@ -289,13 +289,13 @@ def list_weight_decay_spans(policy: nn.Module) -> tuple[tuple[int, int], ...]:
     return tuple((piece.offset, piece.end) for piece, (_, p) in each if p.requires_grad and piece.decays)
 
 
-def flatten(policy: nn.Module, locked: bool = False) -> tuple[NDArray[np.float32], NDArray[np.float32]]:
+def flatten(policy: nn.Module) -> tuple[NDArray[np.float32], NDArray[np.float32]]:
     """Make every parameter and its gradient a view of one vector each; returns (weights, gradient).
 
     Afterwards copying weights is one memcpy and a gradient is one vector. The few elements of padding
-    between parameters are always 0. `locked`: in memory that a GPU copies from and to by itself.
+    between parameters are always 0.
     """
-    weights, gradient = flatten_on_device(policy, torch.device("cpu"), locked)
+    weights, gradient = flatten_on_device(policy, torch.device("cpu"))
     return weights.numpy(), gradient.numpy()
 
 
@@ -305,10 +305,10 @@ def adopt(policy: nn.Module, weights: NDArray[np.float32]) -> None:
         p.data = torch.from_numpy(piece.view_in(weights))
 
 
-def flatten_on_device(policy: nn.Module, device: torch.device, locked: bool = False) -> tuple[Tensor, Tensor]:
-    """Flatten a policy's parameters and gradients into vectors on a device."""
+def flatten_on_device(policy: nn.Module, device: torch.device, spare: int = 0) -> tuple[Tensor, Tensor]:
+    """Flatten a policy's parameters and gradients into vectors on a device, which end with `spare` zeros."""
     places, size = locate_parameters(policy)
-    weights, gradient = (torch.zeros(size, dtype=torch.float32, device=device, pin_memory=locked) for _ in range(2))
+    weights, gradient = (torch.zeros(size + spare, dtype=torch.float32, device=device) for _ in range(2))
     for piece, (_, p) in zip(places, list_weights(policy), strict=True):
         span = slice(piece.offset, piece.offset + p.numel())
         weights[span] = p.detach().reshape(-1)

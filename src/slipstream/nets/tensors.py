@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Generic, TypeVar
+from functools import partial
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 import numpy as np
 import torch
@@ -12,6 +13,7 @@ from torch import Tensor
 from slipstream import returns
 from slipstream.nets.transfers import CPU, download, upload
 from slipstream.rollout import Array, Batch, Rollout, Sequences
+from slipstream.varying import Varying
 
 Host = TypeVar("Host", bound=Rollout | Batch | Sequences)
 Terms = dict[str, Tensor | float]  # the scalars of a loss that become metrics
@@ -71,8 +73,12 @@ class RolloutTensors(Tensors[Rollout]):
         return obs if host.stack == 1 else stack_frames(obs.flatten(0, 1), upload(host.index_frames(), obs.device))
 
     def scan(self, recursion: Callable[..., Sequence[Array]], *inputs: Tensor) -> list[Tensor]:
-        """Run a recursion over time, such as GAE, on the host: a device would launch kernels for every timestep."""
+        """Run a recursion over time, such as GAE, on the host, in NumPy. A device waits for that."""
         return [upload(output, self.device) for output in recursion(*download(inputs))]
+
+    def estimate(self, recursion: Callable[..., Sequence[Any]], *inputs: Tensor) -> list[Tensor]:
+        """Run `recursion(rollout, *inputs)` where the rollout lies. Like those of returns.py, it takes tensors too."""
+        return self.scan(partial(recursion, self.host), *inputs)
 
 
 class BatchTensors(Tensors[Batch]):
@@ -118,6 +124,14 @@ def convert_to_tensors(experience: object, device: torch.device) -> object:
 def stack_frames(frames: Tensor, places: Tensor) -> Tensor:
     """Gather images `[..., stack * channels, h, w]` from `frames [N, channels, h, w]` at `places [..., stack]`."""
     return frames.index_select(0, places.flatten()).reshape(*places.shape[:-1], -1, *frames.shape[2:])
+
+
+def convert_term(term: object, device: torch.device) -> Tensor:
+    """Return a term of a loss as a scalar on the device."""
+    value = term.make_tensor() if isinstance(term, Varying) else term
+    if isinstance(value, Tensor):
+        return value.detach().reshape(()).float().to(device)
+    return torch.full((), cast(float, value), dtype=torch.float32, device=device)
 
 
 def detach_coefficient(scalar: Tensor) -> Tensor:

@@ -45,6 +45,20 @@ def move(tensor: Tensor, device: torch.device) -> Tensor:
     return tensor if tensor.device == device else upload(tensor.numpy(), device)
 
 
+def move_constant(tensor: Tensor, device: torch.device) -> Tensor:
+    """Do what `move` does, but upload each value only once: a captured graph cannot copy from the host's memory."""
+    if tensor.device == device or tensor.requires_grad or not (tensor.is_cpu and tensor.numel()):
+        return tensor.to(device)
+    values = tensor.contiguous().flatten().view(torch.uint8).numpy().tobytes()
+    return _upload_bytes(values, tensor.dtype, device).view(tensor.shape)
+
+
+@functools.lru_cache(maxsize=1024)
+def _upload_bytes(values: bytes, dtype: torch.dtype, device: torch.device) -> Tensor:
+    with torch.inference_mode(False):
+        return torch.frombuffer(bytearray(values), dtype=dtype).to(device)
+
+
 def download(tensors: Sequence[Tensor]) -> list[Array]:
     """Return tensors of one device as arrays. The host waits for CUDA once."""
     copies = [tensor.detach().to(CPU, non_blocking=tensor.is_cuda) for tensor in tensors]

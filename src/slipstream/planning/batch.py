@@ -25,11 +25,12 @@ from slipstream.planning.throughput import (
     choose_layout,
     count_batch_samples,
 )
-from slipstream.planning.vector_layout import lay_out_vector
+from slipstream.planning.vector_layout import MAX_ACTORS, lay_out_vector
 
 LIGHT_COPIES, LIGHT_STEPS = 8, 60  # a small network acts fastest on this many environments; the shortest rollouts then
 ROUNDS_QUEUE = 2  # with less, an actor often waits while a core is idle
 SEARCH_WORKERS = 2  # of a batched simulator: one plays a generation, and the other a test
+ACTORS_PER_CORE = 2  # of an inference server: one steps while the other is served
 DEVICE_BATCH_TOLERANCE = 0.02  # by which a GPU's batch may differ in size, so that every other core has an actor
 
 # The most workers that are started unasked, and why more would not help.
@@ -90,11 +91,10 @@ class BatchPlan:
         if asked:
             return self._describe_batch(self.for_workers(asked))
         most, why = self._count_max_workers()
-        for workers in range(max(min(cores, most), self._count_min_workers()), 0, -1):
+        room = self._count_room_for_workers(cores)
+        for workers in range(max(min(room, most), self._count_min_workers()), 0, -1):
             made = self.for_workers(workers)
-            if (made.split.schedule == "rounds" and workers == cores > 4) or (
-                self._feeds_device(made) and workers == cores > 1
-            ):
+            if made.split.schedule == "rounds" and workers == cores > 4:
                 continue  # the learner needs a core
             if self._keeps_updates(made) and _is_valid_run(made):
                 break
@@ -120,14 +120,17 @@ class BatchPlan:
         lines: list[str] = []
         scheduled = replace(self, light=True)._choose_schedule(replace(run, workers=REFERENCE_WORKERS))
         run = replace(scheduled, workers=run.workers)
-        if self.costs is not None and run.split.schedule == "rounds" and run.device == "cpu":
+        if self.costs is not None and run.split.schedule == "rounds" and not run.has_owner:
             run, lines = lay_out_vector(run, given, self.costs, cores, facts.is_on_device)
+        elif "workers" not in given and run.has_owner and not facts.is_on_device:
+            run = replace(run, workers=min(MAX_ACTORS, self._count_room_for_workers(cores)))
         elif "workers" not in given:
             run = replace(
                 run, workers=1 if facts.is_on_device or run.processes.has_learner else min(cores, REFERENCE_WORKERS)
             )
         if run.split.schedule == "independent" and "split.batch" not in given:
-            run = replace(run, split=replace(run.split, batch=run.worker_count))
+            batch = -(-run.worker_count // ACTORS_PER_CORE) if run.is_served else run.worker_count
+            run = replace(run, split=replace(run.split, batch=batch))
         run, described = self._describe_batch(raise_limits_for_workers(run, given))
         return run, [*described, *lines]
 
@@ -169,7 +172,7 @@ class BatchPlan:
         elif _has_joint_batch(run):
             run = self._resize_rollouts(run, self._batch / workers)
             run = self._set_unstated(run, minibatches=self._minibatches)
-        elif run.processes.has_learner and _has_minibatches(run):
+        elif _has_own_batches(run) and _has_minibatches(run):
             run = self._split_batch(run)
         elif _has_minibatches(run):
             minibatches = max(1, round(self._minibatches / workers))
@@ -206,9 +209,11 @@ class BatchPlan:
 
     def _count_max_workers(self) -> tuple[int, str]:
         run = self.for_workers(self.workers + 1)
-        if self.fixed and not (run.cluster or self._feeds_device(run)):
+        if self.fixed and not (run.cluster or run.has_owner):
             return self.workers, "this configuration does not gain from more workers"
-        if run.cluster or run.split.schedule is not None or (run.processes.has_learner and _has_minibatches(run)):
+        if run.is_served and not run.has_replay:
+            return 1024, INDIVISIBLE
+        if run.cluster or run.split.schedule is not None or (_has_own_batches(run) and _has_minibatches(run)):
             return 1024, INDIVISIBLE
         controlled = vars(run.algo).get("desired_kl") and not self.light  # the learning rate falls as policy lag grows
         kind = (
@@ -216,9 +221,12 @@ class BatchPlan:
         )
         return MAX_WORKERS["replay" if run.has_replay else kind]
 
-    def _feeds_device(self, run: Run) -> bool:
-        """Tell whether the workers are actors of a learner on a GPU."""
-        return run.device != "cpu" and run.processes.has_learner
+    def _count_room_for_workers(self, cores: int) -> int:
+        """The owner of a device needs a core of its own."""
+        run = self.for_workers(self.workers)
+        if not run.has_owner:
+            return cores
+        return max(1, cores - 1) * (ACTORS_PER_CORE if run.is_served else 1)
 
     def _count_min_workers(self) -> int:
         """Count the fewest workers that keep the planned updates under the user's options, even on fewer cores."""
@@ -230,8 +238,8 @@ class BatchPlan:
         if run.algo.rollout_steps < self._shortest:
             return False
         if _has_joint_batch(run):
-            return bool(abs(workers * steps / self._batch - 1) <= DEVICE_BATCH_TOLERANCE * self._feeds_device(run))
-        if run.processes.has_learner and _has_minibatches(run):
+            return bool(abs(workers * steps / self._batch - 1) <= DEVICE_BATCH_TOLERANCE * run.has_owner)
+        if _has_own_batches(run) and _has_minibatches(run):
             return bool(run.cluster) or workers <= 4 * run.split.batch  # the policy lag, in batches
         if _has_minibatches(run):
             parts = min(run.algo.minibatches, run.copies * self.agents if run.net.core != "none" else steps)
@@ -245,14 +253,13 @@ class BatchPlan:
         choices = ("update", "compress", "rule.", "split.schedule", "split.max_lag")
         chosen = any(name.startswith(choices) for name in self.given)
         split = run.split
-        suited = ("ppo", "appo", "impala") if run.waits else ("ppo",)
+        suited = ("ppo", "appo", "impala") if run.waits or run.is_served else ("ppo",)
         if chosen or run.population > 1 or get_defaults_name(run.algorithm) not in suited:
             pass
-        elif run.waits or (run.cluster and (self.light or run.device != "cpu")):
+        elif run.waits or (run.cluster and (self.light or run.has_owner)):
             split = replace(split, schedule="independent")
-        elif run.device != "cpu":
-            served = split.inference == "server" or "split.batch" in self.given
-            split = replace(split, schedule="independent" if served else "rounds")
+        elif run.has_owner:
+            split = replace(split, schedule="independent" if run.is_served or "split.batch" in self.given else "rounds")
         elif self.light and run.worker_count > 1 and run.backend == "process":
             split = replace(
                 split, schedule="rounds", queue=split.queue if "split.queue" in self.given else ROUNDS_QUEUE
@@ -330,7 +337,7 @@ class BatchPlan:
             "rounds": "a learner learns from one of each actor while the actors collect the next",
             "independent": f"a learner learns from the first {run.split.batch} that arrive",
             None: f"a learner takes {run.split.batch} at a time"
-            if run.processes.has_learner
+            if _has_own_batches(run)
             else f"update rule {run.update}",
         }[run.split.schedule]
         return run, [f"{shape}; {how}"]
@@ -345,9 +352,14 @@ def _has_minibatches(run: Run) -> bool:
     return not run.has_replay and "minibatches" in vars(run.algo)
 
 
+def _has_own_batches(run: Run) -> bool:
+    """Whether a learner makes its batches by `split`, and not as an update rule would."""
+    return run.processes.has_learner and not run.has_rule_on_device
+
+
 def _has_joint_batch(run: Run) -> bool:
     """Whether a batch consists of the rollouts of all workers."""
-    if run.processes.has_learner:
+    if _has_own_batches(run):
         return run.split.schedule == "rounds" or (run.split.schedule is not None and _has_minibatches(run))
     return find_rule(run.update).meets
 

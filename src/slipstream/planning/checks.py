@@ -142,7 +142,12 @@ def _check_update(run: Run) -> None:
     parse_compression(run.compress)
     if run.rule.quorum > run.worker_count:
         raise ConfigError(f"rule.quorum: {run.rule.quorum} is more than the {run.workers} workers")
-    if run.processes.has_learner and run.update != "lock":
+    if run.has_rule_on_device and run.update not in list_built_in_names("update"):
+        raise ConfigError(
+            f"update: {run.update!r} takes its gradients on the host, and the process that owns a device applies all "
+            "of them there; use device: cpu without an inference server, or a built-in rule"
+        )
+    if run.processes.has_learner and run.update != "lock" and not run.has_rule_on_device:
         raise ConfigError(
             f"update: {run.algorithm!r} has one learner, so there are no concurrent updates; {run.update!r} is for "
             "workers that act and learn (a3c, ppo): use update: lock"

@@ -37,9 +37,11 @@ def complete_run(run: Run, explicit: frozenset[str] = frozenset()) -> Run:
         run = replace(run, device=find_gpu())
     run = _decide_precision(run)
     run = find_learner(run.algorithm).complete_options(run)
-    if run.split.schedule and vars(run.algo).get("decoupled", False) is None:
+    if (run.split.schedule or run.has_owner) and vars(run.algo).get("decoupled", False) is None:
         run = replace(run, algo=replace(run.algo, decoupled=False))
-    if run.population > 1 or run.device != "cpu":
+    if run.has_owner and run.has_replay:
+        run = replace(run, replay=replace(run.replay, learners=1))
+    elif run.population > 1:
         run = run.with_learners(1)
     else:
         run = run.with_learners(count_usable_cores())

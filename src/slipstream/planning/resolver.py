@@ -211,6 +211,8 @@ def _record_stated_origins(plan: Plan) -> Plan:
     notes, warnings = list(plan.notes), list(plan.warnings)
     if "update" in request.stated and run.split.schedule and origins["split.schedule"].source is OptionSource.DERIVED:
         notes.append("update lock is the learner's; with --split.schedule none, every worker learns under the lock")
+    if run.has_owner and request.stated.get("replay.learners", 0) > 1:
+        warnings.append(f"replay.learners: {run.replay.learners} changes nothing, as one process owns the device")
     if request.stated.get("kernels") and plan.machine.missing_kernels:
         warnings.append(f"kernels: True cannot take effect, as {plan.machine.missing_kernels}")
     if request.stated.get("step_cost") and request.config is None and plan.facts is None:

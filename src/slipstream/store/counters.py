@@ -74,11 +74,14 @@ class Counter(IntEnum):
     SAMPLES_AGAIN = 54  # samples that were overwritten during the copy, and resampled
     SAMPLE_AGE = 55  # the summed age of the samples, in environment steps
     REPLAY_SIZE = 56  # transitions in the replay buffer
-    # an inference server
+    # the owner of a device, and its inference server
     PASSES = 60  # forward passes
     ANSWERED = 61  # observations in them
     T_QUEUED = 62  # sum over those of the time until their pass began
-    ALONE = 63  # observations that an actor computed itself while the server was down
+    T_ANSWERING = 63  # seconds of the server's thread
+    T_DEVICE_ACTS = 44  # seconds for which the device had work of the server,
+    T_DEVICE_LEARNS = 45  # and of the learner
+    DEVICE_MIB = 57  # that torch holds there; not cumulative
     REWARD = 64  # the sum of raw rewards,
     REWARDED = 65  # and their steps
     OPEN_STEPS = 66  # of the rollout that is being collected, where steps are slow

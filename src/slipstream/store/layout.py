@@ -66,6 +66,7 @@ class Word(IntEnum):
     PAUSE_STATE = 56  # 1: write the worker's state when pausing
     DISK_FULL = 57  # 1: a writer waits for room for the record
     NAMES = 58  # names in use, see named_numbers.py
+    LEARNED_STEPS = 59  # those of a learner on a device, which is ahead of the store
 
 
 @dataclass(frozen=True)
@@ -86,7 +87,7 @@ class Layout:
         rollouts: the slots in each actor's ring and the bytes of one, in a run with a learner (the last row).
         replay: the replay buffer's rows per actor, and its total bytes.
         apart: the replay buffer's file, if not this one.
-        questions: bytes of what an actor asks of an inference server, which has a row after that; 0: there is none.
+        questions: the bytes of an actor's mailbox at the inference server, or 0; then the `Form` of its answers.
         pieces: the offset of each parameter in the weights, for the recording's checksums.
         replicas: workers that have weights of their own (rule `gossip`), whose mean the slot's weights are.
         resting: the bounds of spans whose weights and optimizer state an update skips if their whole gradient is zero:
@@ -113,7 +114,7 @@ class Layout:
     rollouts: tuple[int, int] = (0, 0)
     replay: tuple[int, int] = (0, 0)
     apart: str = ""
-    questions: int = 0
+    questions: tuple[int, int, int, int] = (0, 0, 0, 0)
     pieces: tuple[int, ...] = ()
     learners: int = 1
     resting: tuple[tuple[int, int], ...] = ()
@@ -144,8 +145,8 @@ class Layout:
 
     @property
     def actors(self) -> int:
-        """Rows of workers: all but those of a server or learners, and of an inference server."""
-        return self.workers - self.hub * self.learners - bool(self.questions)
+        """Rows of workers: all but those of a server or learners."""
+        return self.workers - self.hub * self.learners
 
     @property
     def entry_bytes(self) -> int:
@@ -170,7 +171,7 @@ class Layout:
             "offers": self.head_bytes * self.workers if self.offers else 0,
             "uplinks": (2 * CACHE_LINE + self.uplink[0] * self.entry_bytes) * self.actors if self.uplink[0] else 0,
             "rollouts": (2 * CACHE_LINE + self.rollouts[0] * self.rollouts[1]) * self.actors if self.rollouts[0] else 0,
-            "questions": self.questions * self.actors,
+            "questions": self.questions[0] * self.actors,
             "slots": self.slot_bytes * self.slots,
             "kept": self.slot_bytes * self.kept,
             "replay": 0 if self.apart else self.replay[1],
@@ -201,7 +202,7 @@ class Layout:
 def layout_from_dict(fields: Json) -> Layout:
     """A layout from its fields as JSON holds them."""
     optimizer = tuple((name, n) for name, n in fields["optimizer"])
-    tuples = ("uplink", "rollouts", "replay", "pieces", "networks")
+    tuples = ("uplink", "rollouts", "replay", "questions", "pieces", "networks")
     pairs: Json = {name: tuple(fields[name]) for name in tuples if name in fields}
     of_spans = ("resting", "decaying", "unit_columns", "buffers")
     spans: Json = {name: tuple(map(tuple, fields.get(name, ()))) for name in of_spans}

@@ -64,6 +64,6 @@ def _run_job(job: Job, env: Environment) -> None:
     job = replace(job, state=None, objects=replace(job.objects, opened=env))
     with use_one_thread(needs_torch=False):
         if job.run.processes.has_learner:
-            run_lifecycle(Life(lambda context, _: Actor(context), act), job)
+            run_lifecycle(Life(lambda context, store: Actor(context, store=store), act), job)
         else:
             run_lifecycle(Life(lambda context, _: Worker(context), run_under_rule), job)

@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 from slipstream.config.values import Json
 from slipstream.store import episode_ring
 from slipstream.store.counters import EPISODE_RING_SIZE, STALENESS_BINS, Counter
-from slipstream.store.layout import Header
+from slipstream.store.layout import Header, Word
 from slipstream.store.named_numbers import INFO, list_names
 from slipstream.store.parameters import Store
 from slipstream.watch.budget import sum_phase_seconds
@@ -200,7 +200,10 @@ class Meter:
             out |= summarize_policy_lag(total, rows)
         if store.layout.replay[0]:
             out |= replay(total, rows, steps - self.steps, seconds)
-        out |= summarize_inference(store, delta, seconds)
+        out |= summarize_device(delta, rows[-1, Counter.DEVICE_MIB], seconds)
+        if store.control[Word.LEARNED_STEPS]:  # the store's counts grow in jumps
+            out["steps_per_second"] = float(delta[-1, Counter.STEPS] / seconds)
+            out["updates_per_second"] = float(delta[-1, Counter.UPDATES] / seconds)
         if "target" in dict(store.layout.optimizer):
             out["target_age"] = version - int(store.current.header[Header.TARGET])
         out |= {name: int(rows[:, c].sum()) for name, c in TOTALS.items()}
@@ -264,7 +267,7 @@ class Meter:
             out |= summarize_policy_lag(total, rows)
         if self.store.layout.replay[0]:
             out |= replay(total, rows, self.store.progress()[1], seconds)
-        out |= summarize_inference(self.store, rows, seconds)
+        out |= summarize_device(rows, rows[-1, Counter.DEVICE_MIB], seconds)
         if self.store.layout.in_place:
             out["reads_overlapped_share"] = float(total[Counter.READS_OVERLAPPED] / max(1, total[Counter.READS]))
         return out
@@ -284,21 +287,20 @@ def summarize_policy_lag(total: NDArray[np.float64], rows: NDArray[np.float64]) 
     }
 
 
-def summarize_inference(store: Store, rows: NDArray[np.float64], seconds: float) -> dict[str, float]:
-    """The inference server's batch size, queueing time and load, and the fraction of observations computed without it.
-
-    And how busy it was, and for what fraction of the observations it was away, so that actors did without.
-    """
-    if not store.layout.questions:
-        return {}
-    server, alone = rows[-1], rows[:, Counter.ALONE].sum()
-    answered = server[Counter.ANSWERED]
-    return {
-        "inference_batch_mean": float(answered / max(1.0, server[Counter.PASSES])),
-        "inference_queue_seconds": float(server[Counter.T_QUEUED] / max(1.0, answered)),
-        "inference_busy_share": float(1 - server[Counter.T_IDLE] / seconds),
-        "inference_away_share": float(alone / max(1.0, answered + alone)),
-    }
+def summarize_device(rows: NDArray[np.float64], mib: float, seconds: float) -> dict[str, float]:
+    """The inference server's batch size, queueing time and load, and the use of a GPU, if the run holds `mib` there."""
+    owner = rows[-1]
+    out = {}
+    if owner[Counter.PASSES]:
+        out["inference_batch_mean"] = owner[Counter.ANSWERED] / owner[Counter.PASSES]
+        out["inference_queue_seconds"] = owner[Counter.T_QUEUED] / owner[Counter.ANSWERED]
+        out["inference_busy_share"] = owner[Counter.T_ANSWERING] / seconds
+    if mib:
+        out["gpu_acting_share"] = owner[Counter.T_DEVICE_ACTS] / seconds
+        out["gpu_learning_share"] = owner[Counter.T_DEVICE_LEARNS] / seconds
+        out["gpu_busy_share"] = min(1, out["gpu_acting_share"] + out["gpu_learning_share"])  # the two may overlap
+        out["gpu_memory_mib"] = mib
+    return {name: float(value) for name, value in out.items()}
 
 
 def replay(total: NDArray[np.float64], rows: NDArray[np.float64], steps: int, seconds: float) -> dict[str, float]:

@@ -12,7 +12,7 @@ import numpy as np
 from slipstream.assembly.environment import make_environment, seed_worker
 from slipstream.assembly.exploration import compute_epsilons
 from slipstream.assembly.features import list_features
-from slipstream.assembly.pipeline import get_inference_shapes, make_collector, make_sink
+from slipstream.assembly.pipeline import describe_mailbox, make_collector, make_sink
 from slipstream.assembly.policy_copy import PolicyCopy
 from slipstream.assembly.worker_context import WorkerContext, get_arrays
 from slipstream.config.process_layout import Topology
@@ -20,7 +20,7 @@ from slipstream.config.seeding import Role, derive_seeds
 from slipstream.config.values import Json
 from slipstream.envs.core.environment import has_separate_copies
 from slipstream.envs.core.snapshot import get_generator_state, restore_generator
-from slipstream.experience.inference_client import Asking, Mailbox
+from slipstream.experience.inference_client import InferenceClient, read_form
 from slipstream.experience.rollout_queue import RolloutRing
 from slipstream.exploration.action_noise import ActionNoise
 from slipstream.rollout import Array, Rollout, Saved
@@ -37,8 +37,8 @@ ACTOR_NICENESS = 5  # where cores are few the learner goes first, as actors soon
 class Actor:
     """Steps environments with a policy: its collector and exploration rates."""
 
-    def __init__(self, context: WorkerContext, learns: bool = False) -> None:
-        """With `learns`, the same worker also computes gradients with this policy."""
+    def __init__(self, context: WorkerContext, learns: bool = False, store: Store | None = None) -> None:
+        """With `learns`, the same worker also computes gradients. The `store` has an inference server's mailboxes."""
         run, objects, index, incarnation = context.run, context.objects, context.index, context.incarnation
         self.context = context
         seed = derive_seeds(run, Role.ENVIRONMENT, index, incarnation)
@@ -48,7 +48,11 @@ class Actor:
         seed_worker(run, objects, seed, self.env)
         if has_separate_copies(self.env):
             self.env.group_size = run.group_size
-        self.policy = PolicyCopy(run, objects, self.env, learns)
+        self.client: InferenceClient | None = None
+        if store is not None and run.is_served:
+            shapes = describe_mailbox(run, self.env, read_form(store))
+            self.client = InferenceClient(store, index, shapes, run.algo.rollout_steps)
+        self.policy = PolicyCopy(run, objects, self.env, learns, self.client)
         self.features = list_features(run)
         hooks = [feature.join_actor(context, self.env) for feature in self.features]
         self.before_rollout = [hook for hook in hooks if hook is not None]
@@ -131,7 +135,8 @@ class Actor:
 
     def report(self, rollout: Rollout, store: Store) -> None:
         """Write finished episodes to the ring that the parent reads; see `EPISODE_FIELDS`."""
-        report_episodes(rollout, store, self.context.index, self.policy.snapshot.steps)
+        steps = max(self.policy.snapshot.steps, int(store.control[Word.LEARNED_STEPS]))
+        report_episodes(rollout, store, self.context.index, steps)
         # Agents with different actions have masks of Slipstream's own.
         if rollout.mask is not None and self.env.has_masks:
             self.context.row[Counter.MASKS] = 1
@@ -177,21 +182,13 @@ def make_actor(context: WorkerContext, store: Store) -> Actor:
     run = context.run
     if current_thread() is main_thread() and not (run.waits or run.uses_pool) and run.replay.throttle:
         lower_priority(ACTOR_NICENESS)  # before the environment starts threads of its own, which take it over
-    return Actor(context)
-
-
-def ask(actor: Actor, store: Store) -> Asking:
-    """Make an actor's collector use the inference server."""
-    box = Mailbox(store, actor.context.index, get_inference_shapes(actor.context.run, actor.env, actor.policy.network))
-    actor.collector.act = asking = Asking(store, box, actor.policy.snapshot, actor.collector.act)
-    return asking
+    return Actor(context, store=store)
 
 
 def act(actor: Actor, store: Store, directory: Path) -> None:
     """Collect until the run's steps are used up or the parent says stop."""
     run, snapshot = actor.context.run, actor.policy.snapshot
     outbox = make_sink(run, store, actor.env, actor.policy.network, actor.context.index)
-    asking = ask(actor, store) if run.split.inference == "server" else None
     row, control = store.row, store.control
     rounds = outbox.tally if isinstance(outbox, RolloutRing) and run.processes.topology is Topology.ROUNDS else None
     independent = (
@@ -214,7 +211,9 @@ def act(actor: Actor, store: Store, directory: Path) -> None:
         # The learner bounds the policy lag, so it must not assume a later version than the one pulled.
         row[Counter.PULLED] = store.progress()[0]
         row[Counter.PHASE], begun = Phase.COLLECT, perf_counter()
-        if rounds is None:
+        if actor.client is not None:
+            actor.client.pull(snapshot)
+        elif rounds is None:
             store.read(snapshot)
         else:
             store.read_kept(rounds.next, snapshot)
@@ -233,8 +232,6 @@ def act(actor: Actor, store: Store, directory: Path) -> None:
         if not actor.collect(rollout, is_finished if independent else stopped):
             break
         actor.context.count(rollout, snapshot.tick)
-        if asking is not None:  # the oldest weights with which the inference server chose its actions
-            rollout.version, asking.oldest = asking.oldest, -1
         begun = perf_counter()
         actor.report(rollout, store)
         actor.screen()

@@ -73,13 +73,6 @@ def run_learner(job: Job) -> None:
     run_lifecycle(make_builder(job.run).make_learner(), job)
 
 
-def infer(job: Job) -> None:
-    """Run the inference server."""
-    from slipstream.workers.inference_server import infer
-
-    infer(job)
-
-
 def serve(job: Job) -> None:
     """Run the parameter server of the rule `server`."""
     from slipstream.workers.parameter_server import serve
@@ -87,4 +80,4 @@ def serve(job: Job) -> None:
     serve(job)
 
 
-HUBS = {"learner": run_learner, "inference": infer, "server": serve}
+HUBS = {"learner": run_learner, "server": serve}

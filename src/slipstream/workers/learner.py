@@ -61,11 +61,11 @@ class Learner:
         if isinstance(source, ReplayBatches) and len(snapshot.moments):
             source.normalize(self.policy.normalizer, self.policy.exploration)
         if self.late and isinstance(fresh, Rollout):
-            self._normalize_rollout(fresh)
+            self.normalize_rollout(fresh)
         context.spans.add(Counter.T_COLLECT, begun, snapshot.version, fresh.steps)
         return fresh
 
-    def _normalize_rollout(self, batch: Rollout) -> None:
+    def normalize_rollout(self, batch: Rollout) -> None:
         """Normalize a raw batch. Statistics that forget change first, as they will in the store before its update."""
         policy = self.policy
         reward_scale = self.context.run.reward_scale

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from slipstream.assembly.pipeline import learns_in_place
 from slipstream.config.machine import set_torch_threads
 from slipstream.experience.rollout_queue import RolloutQueue
 from slipstream.store.counters import Counter, Phase
@@ -17,18 +18,29 @@ from slipstream.workers.updates.interface import Updater
 
 def make_updater(learner: Learner, store: Store) -> Updater:
     """Make the updater for the learner's device."""
-    if not learner.context.run.stays_on_device:
+    run = learner.context.run
+    if not run.has_owner:
         return HostUpdater(learner, store)
-    from slipstream.workers.updates.device.updater import DeviceUpdater  # imports torch
+    from slipstream.workers.device import eager_updater, resident_updater  # they import torch
 
-    return DeviceUpdater(learner, store)
+    if learns_in_place(run, learner.env):
+        return resident_updater.ResidentUpdater(learner, store)
+    return eager_updater.EagerUpdater(learner, store)
 
 
 def learn(learner: Learner, store: Store, directory: Path) -> None:
     """Learn until the run's steps are used up or the parent says stop."""
-    run = learner.context.run
-    set_torch_threads(run.split.threads)
+    set_torch_threads(learner.context.run.split.threads)
     updater = make_updater(learner, store)
+    with updater.open():
+        _make_updates(updater, learner, store, directory)
+    if isinstance(learner.source, RolloutQueue):
+        store.row[Counter.ROLLOUTS_DROPPED] += learner.source.count_remaining()
+    store.row[Counter.PHASE] = Phase.LEFT
+
+
+def _make_updates(updater: Updater, learner: Learner, store: Store, directory: Path) -> None:
+    run = learner.context.run
     while not store.is_stopped():
         updater.pull()
         if learner.policy.snapshot.steps >= run.total_steps:
@@ -42,6 +54,3 @@ def learn(learner: Learner, store: Store, directory: Path) -> None:
                 continue
         updater.learn_from_batch()
     updater.publish()
-    if isinstance(learner.source, RolloutQueue):
-        store.row[Counter.ROLLOUTS_DROPPED] += learner.source.count_remaining()
-    store.row[Counter.PHASE] = Phase.LEFT

@@ -111,7 +111,7 @@ def _find_uncovered_head(run: Run) -> str:
 
 
 def _find_uncovered_arithmetic(run: Run) -> str:
-    if run.device != "cpu":  # these then concern the learner alone, and the kernels only act
+    if run.has_owner:  # these then concern the learner alone, and the kernels only act
         return ""
     if run.precision == "bfloat16":
         return "precision bfloat16"

@@ -38,22 +38,19 @@ def make_flat_network(run: Run, objects: UserObjects, source: Described, on_devi
 def make_differentiable_network(run: Run, objects: UserObjects, env: Description, on_device: bool) -> FlatNetwork:
     """Make the network that `net` describes."""
     path = compute_path.choose(run, objects, env)
-    if isinstance(path, Library) and not (on_device and run.device != "cpu"):
+    if isinstance(path, Library) and not (on_device and run.has_owner):
         network = make_compiled_network(path, run, env)
         return FlatNetwork(network, network.flat.weights, network.flat.gradient, network.flat.pieces, run)
     from slipstream.assembly.networks.torch_network import build_module
 
-    return flatten_module(run, build_module(run, objects, env), on_device)
+    return flatten_module(run, build_module(run, objects, env))
 
 
-def flatten_module(run: Run, module: Network, on_device: bool) -> FlatNetwork:
+def flatten_module(run: Run, module: Network) -> FlatNetwork:
     """Make the parameters of a torch module views of flat vectors."""
-    from slipstream.nets.device import select_device
     from slipstream.nets.policy import flatten, locate_parameters
 
-    return FlatNetwork(
-        module, *flatten(module, on_device and select_device(run.device)), locate_parameters(module)[0], run
-    )
+    return FlatNetwork(module, *flatten(module), locate_parameters(module)[0], run)
 
 
 def make_compiled_network(library: Library, run: Run, env: Description) -> Compiled:
@@ -73,7 +70,7 @@ def make_compiled_network(library: Library, run: Run, env: Description) -> Compi
 def can_shard(run: Run, network: AnyNetwork) -> bool:
     """Tell whether `split.shards` can take effect: kernels alone compute the gradient of PPO's loss, on the CPU."""
     is_recordable = isinstance(network, CompiledPolicy) and network.recordable
-    return is_recordable and run.traits.prepare is not None and run.device == "cpu"
+    return is_recordable and run.traits.prepare is not None and not run.has_owner
 
 
 def magnet_update(run: Run) -> float | None:

@@ -50,18 +50,24 @@ def find_preset(
 
 
 def _is_met(condition: str, given: Mapping[str, Any], preset: Json) -> bool:
-    """`NAME=VALUE` holds if the user gives that value, and `NAME` if they give another one than the preset's."""
-    name, _, value = condition.partition("=")
+    """`NAME=VALUE` holds if the user gives that value, `NAME!=VALUE` if any other, and `NAME` if not the preset's."""
+    name, value = _get_option_name(condition), condition.partition("=")[2]
     if name not in given:
         return False
-    return bool(str(given[name]) == value if value else given[name] != flatten_options(preset).get(name))
+    if not value:
+        return bool(given[name] != flatten_options(preset).get(name))
+    return (str(given[name]) == value) != ("!=" in condition)
+
+
+def _get_option_name(condition: str) -> str:
+    return condition.partition("=")[0].removesuffix("!")
 
 
 def list_deciding_options(env: str, algorithm: str, given: Mapping[str, Any]) -> list[str]:
     """List those of the options that change the preset's other options."""
     preset = _build_preset(env, algorithm)
     conditions = " ".join(preset.pop("when", {})).split()
-    return [condition.partition("=")[0] for condition in conditions if _is_met(condition, given, preset)]
+    return [_get_option_name(condition) for condition in conditions if _is_met(condition, given, preset)]
 
 
 def has_preset(env: str, algorithm: str | None = None) -> bool:

@@ -41,6 +41,11 @@ ALE/*-v5 *NoFrameskip-v4:
           minibatches: 2  # of 256 steps each, which repay the cost of Muon
           gae_lambda: 0.92
           decoupled: true  # the first gradient of a rollout is then as fresh as the others
+      device!=cpu:
+        copies: 64
+        algo:
+          rollout_steps: 32
+          minibatches: 8
   appo:
     workers: 1  # three passes over each step take its learner longer than an actor takes for the next
     copies: 8

@@ -66,7 +66,7 @@ class Limiter:
         self.memory, self.store, self.options, self.until = memory, memory.store, run.replay, until
         round_ = run.algo.rollout_steps * memory.columns * memory.actors
         self.slack = 2 * round_ * self.per_insert / self.options.batch + 1
-        self.slack += 2 * DEVICE_GROUP_UPDATES * run.stays_on_device  # actors see only published updates
+        self.slack += 2 * DEVICE_GROUP_UPDATES * run.has_owner  # actors see only published updates
         self.total_steps, self.updates_per_step = run.total_steps, self.per_insert / self.options.batch
         lead_steps = (
             0 if run.waits_or_is_expensive else min(MAX_LEAD_ROUNDS * round_, memory.cells // UPDATES_PER_PRESAMPLE)

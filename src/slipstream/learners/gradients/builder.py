@@ -13,9 +13,7 @@ from slipstream.assembly.networks.architecture import describe_critics
 from slipstream.assembly.networks.hidden_matrices import list_hidden_matrices
 from slipstream.assembly.networks.network import target_update
 from slipstream.assembly.normalization import get_moment_sizes
-from slipstream.assembly.pipeline import (
-    get_inference_shapes,
-)
+from slipstream.assembly.pipeline import describe_answers, describe_mailbox
 from slipstream.assembly.policy_kind import PolicyKind
 from slipstream.assembly.recorded_run import Inspection, RecordedRun
 from slipstream.assembly.run_parts import RunParts
@@ -30,7 +28,6 @@ from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.envs.core.environment import Environment
 from slipstream.errors import ConfigError
-from slipstream.experience import inference_client
 from slipstream.policies.kinds.network import NetworkKind
 from slipstream.policies.kinds.own_network import OwnNetworkKind
 from slipstream.store.layout import Layout
@@ -110,9 +107,9 @@ def _plan_layout(run: Run, env: Environment, flat: FlatNetwork, traits: Traits) 
         matrices=list_hidden_matrices(run, flat),
         buffers=_list_buffer_spans(run, flat),
     )
-    if run.split.inference == "server":
-        mailbox = inference_client.count_mailbox_bytes(get_inference_shapes(run, env, network))
-        layout = replace(layout, questions=mailbox)
+    if run.is_served:
+        form = describe_answers(run, env, network)
+        layout = replace(layout, questions=(describe_mailbox(run, env, form).count_bytes(), *form))
     if len(flat.pieces) <= MAX_CHECKSUMMED_PIECES:
         layout = replace(layout, pieces=tuple(piece.offset for piece in flat.pieces))
     if get_weight_decay(run):

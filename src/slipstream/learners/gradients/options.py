@@ -10,10 +10,9 @@ from slipstream.planning.decisions.steps import ACTION_SCALE, DIVERGENCE, STEP_D
 HYPERPARAMETERS = ("rollout_steps", "gamma", "optimizer", "epsilon", "rmsprop_decay", "max_gradient_norm")
 
 
-def list_hubs(learners: int, inference: str) -> tuple[str, ...]:
+def list_hubs(learners: int) -> tuple[str, ...]:
     """List the processes besides the actors."""
-    hubs = ("learner",) * max(1, learners)
-    return (*hubs, "inference") if inference == "server" else hubs
+    return ("learner",) * max(1, learners)
 
 
 def list_decisions(*own: Decision) -> tuple[Decision, ...]:

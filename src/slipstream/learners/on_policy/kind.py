@@ -40,7 +40,9 @@ class Kind(LearnerKind):
 
     def lay_out_processes(self, run: Run) -> ProcessLayout:
         if self.algorithm.SPLIT or run.split.schedule is not None:
-            return ProcessLayout(TOPOLOGIES[run.split.schedule], list_hubs(run.replay.learners, run.split.inference))
+            return ProcessLayout(TOPOLOGIES[run.split.schedule], list_hubs(run.replay.learners))
+        if run.has_owner:
+            return ProcessLayout(Topology.INDEPENDENT, list_hubs(1))
         rule = run.update_rule
         several = run.workers != 1
         if not rule.served:
@@ -80,7 +82,7 @@ def _check_rollout_queue(run: Run) -> None:
             f"{run.worker_count} actors collect at the same time; raise it or split.batch"
         )
     in_flight = run.slots_per_actor * run.worker_count
-    if split.batch > in_flight:
+    if run.batch_rollouts > in_flight:
         raise ConfigError(
             f"split.batch: {split.batch} rollouts are more than the {in_flight} that {run.worker_count} "
             "actors can have in flight; raise split.queue"

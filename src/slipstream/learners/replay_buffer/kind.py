@@ -49,7 +49,7 @@ class Kind(LearnerKind):
         return GradientBuilder(run, add_replay_buffer)
 
     def lay_out_processes(self, run: Run) -> ProcessLayout:
-        return ProcessLayout(Topology.REPLAY, list_hubs(run.replay.learners, run.split.inference))
+        return ProcessLayout(Topology.REPLAY, list_hubs(run.replay.learners))
 
     def raise_limits(self, run: Run, given: frozenset[str], agents: int) -> Run:
         if "replay.capacity" in given:

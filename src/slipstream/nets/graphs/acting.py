@@ -7,7 +7,8 @@ from functools import partial
 import torch
 from torch import Tensor
 
-from slipstream.nets.graphs.function import Compilation, Graph, GraphFunction, Results
+from slipstream.nets.graphs.checks import Results
+from slipstream.nets.graphs.function import Compilation, Graph, GraphFunction
 from slipstream.nets.graphs.recording import Argument, Recording
 from slipstream.nets.graphs.source import Source
 from slipstream.rollout import Array, Forward

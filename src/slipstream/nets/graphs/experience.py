@@ -106,6 +106,10 @@ class StandIn:
         """See `RolloutTensors.scan`."""
         return self._recording.call_host(recursion, inputs)
 
+    def estimate(self, recursion: Callable[..., Sequence[Array]], *inputs: Tensor) -> list[Tensor]:
+        """See `RolloutTensors.estimate`."""
+        return self.scan(partial(recursion, self.host), *inputs)
+
     def sample_normal(self, *shape: int) -> Tensor:
         """See `BatchTensors.sample_normal`."""
         call = self._call

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import threading
 import time
-import traceback
 import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
@@ -17,14 +16,13 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from slipstream.errors import format_one_line
+from slipstream.nets.graphs.checks import Results, explain_obstacle, find_difference, require_same
 from slipstream.nets.graphs.host_calls import HOST_CALLS
 from slipstream.nets.graphs.python_calls import watch_calls
 from slipstream.nets.graphs.python_state import PythonState
 from slipstream.nets.graphs.recording import Recording, read_tensor
 from slipstream.nets.graphs.source import Source
 from slipstream.nets.own.sampling import watch_distributions
-from slipstream.rollout import Array
 from slipstream.system.generator_lock import GLOBAL_GENERATORS
 from slipstream.varying import Untraceable
 from slipstream.warning import Recipient, warn
@@ -33,7 +31,6 @@ MAX_VARIANTS = 4
 MAX_FLOP_PER_OPERATION = 1e6  # above it, arithmetic takes five times as long as the calls that compiling saves
 TOLERANCES = {"float32": 1e-3, "bfloat16": 0.1}  # of the difference from eager torch, relative to each result's norm
 RECORDING = threading.Lock()  # torch's tracer has global state
-Results = Mapping[str, Array]
 
 
 @dataclass(frozen=True)
@@ -126,7 +123,7 @@ class GraphFunction(ABC):
             except NoGain as reason:
                 log("info", f"{self.title} is not compiled, as {reason}")
             except Exception as error:  # whatever torch cannot trace, it still computes eagerly
-                self._warn(_explain(error))
+                self._warn(explain_obstacle(error))
         self.variants.append((recording, graph))
         return graph
 
@@ -136,7 +133,7 @@ class GraphFunction(ABC):
     def _make_graph(self, recording: Recording, expected: Results) -> Graph:
         with watch_calls(self.compilation.algorithm) as calls:  # not the first call, whose imports read files
             repeated = self.rehearse(None)
-        if _find_difference(repeated, expected, tolerance=0):
+        if find_difference(repeated, expected, tolerance=0):
             raise Untraceable("two calls give different results: it draws random numbers, or keeps a state")
         if calls.impure:
             raise Untraceable(f"it calls {calls.impure}, whose result a graph would keep for ever")
@@ -144,56 +141,17 @@ class GraphFunction(ABC):
         with GLOBAL_GENERATORS:
             state = PythonState(self.compilation.roots, self.functions)
             self.rehearse(None)
-            _require_same(state)
+            require_same(state)
             with RECORDING, watch_distributions(), warnings.catch_warnings(action="ignore"):
                 try:
                     source = self.record(recording)
-                    _require_same(state)
+                    require_same(state)
                 finally:
                     state.restore()
         if recording.flop > MAX_FLOP_PER_OPERATION * source.operations and not self.compilation.is_forced:
             raise NoGain("its time goes into products and convolutions, which compiling does not speed up")
         graph = Graph(self.compilation.obtain_library(source), recording)
-        if name := _find_difference(self.rehearse(graph), expected, TOLERANCES[self.compilation.precision]):
+        if name := find_difference(self.rehearse(graph), expected, TOLERANCES[self.compilation.precision]):
             raise Untraceable(f"the compiled graph differs from it in {name}")
         self.state = state
         return graph
-
-
-def _require_same(state: PythonState) -> None:
-    if name := state.find_used_generator():
-        raise Untraceable(f"it draws random numbers from {name}")
-    if name := state.find_change():
-        raise Untraceable(f"it changes {name}, which a graph would not do")
-
-
-def _find_difference(found: Results, expected: Results, tolerance: float) -> str:
-    """Name the first result that differs. One that is a difference of larger numbers gets some of their tolerance."""
-    if found.keys() != expected.keys():
-        return "the names of its results"
-    sizes = {name: _measure_finite(values) for name, values in expected.items()}
-    least_size = 0.01 + 0.001 * max(sizes.values())
-    for name, values in expected.items():
-        is_finite = np.isfinite(values)
-        if found[name].shape != values.shape or (np.isfinite(found[name]) != is_finite).any():
-            return name
-        if _measure_finite(found[name][is_finite] - values[is_finite]) > tolerance * (sizes[name] + least_size):
-            return name
-    return ""
-
-
-def _measure_finite(values: Array) -> float:
-    return float(np.linalg.norm(values[np.isfinite(values)].astype(float)))
-
-
-def _explain(error: Exception) -> str:
-    """Give the reason, and the last line of the user's code that has led to it."""
-    reason = str(error)
-    if isinstance(error, OSError):
-        return f"the cache of graphs cannot be used ({reason}); set XDG_CACHE_HOME"
-    if not isinstance(error, Untraceable):
-        reason = f"it cannot be recorded ({type(error).__name__}: {format_one_line(reason)[:200]})"
-    libraries = tuple(str(Path(file).parents[up]) for file, up in ((torch.__file__, 0), (__file__, 2)))
-    frames = [frame for frame in traceback.extract_tb(error.__traceback__) if not frame.filename.startswith(libraries)]
-    own = [frame for frame in frames if frame.line and "contextlib" not in frame.filename]
-    return f"{reason}, in {Path(own[-1].filename).name}, line {own[-1].lineno}" if own else reason

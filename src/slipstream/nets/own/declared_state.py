@@ -13,6 +13,7 @@ import torch
 from torch import Tensor, nn
 
 from slipstream.errors import USER_ERRORS, ConfigError, format_one_line
+from slipstream.nets.transfers import move_constant
 
 Leaf = list[int]  # the axis of the batch, and the other sizes
 
@@ -74,7 +75,7 @@ def unpack_state(module: Any, leaves: list[Leaf], state: Tensor) -> Any:
 
     def take(initial: Tensor) -> Tensor:
         part, (axis, *sizes) = next(remaining)
-        first = initial.to(state.device).movedim(axis, 0).reshape(1, -1).float()
+        first = move_constant(initial, state.device).movedim(axis, 0).reshape(1, -1).float()
         rows = torch.where(has_begun > 0, part, first).reshape(-1, *sizes)
         return rows.movedim(0, axis).to(initial.dtype).contiguous()
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import copy
 import math
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import Any
 
 import numpy as np
@@ -19,6 +19,7 @@ from torch.distributions import Distribution, Transform, TransformedDistribution
 
 from slipstream.nets.own.parameters import unwrap_distribution
 from slipstream.nets.own.task import Task
+from slipstream.nets.transfers import move_constant
 from slipstream.nets.user_modules.torch_defaults import GENERATOR
 from slipstream.rollout import Array
 
@@ -127,13 +128,14 @@ class Family:
         return _map_tensors(self.template, lambda _: next(tensors), len(rows))
 
     def _make_raw(self, action: Tensor) -> Tensor:
-        return (action.float().reshape(-1, self.width) - self.middle.to(action.device)) / self.stretch.to(action.device)
+        middle, stretch = move_constant(self.middle, action.device), move_constant(self.stretch, action.device)
+        return (action.float().reshape(-1, self.width) - middle) / stretch
 
     def _compute_log_prob(self, distribution: Any, raw: Tensor) -> Tensor:
         """The density is that of the raw action, as with the built-in head."""
-        stretch = self.stretch.to(raw.device).expand(self.width)
+        stretch = move_constant(self.stretch, raw.device).expand(self.width)
         raw = raw.clamp(-EDGE, EDGE) if self.is_bounded else raw
-        action = self.middle.to(raw.device) + stretch * raw.reshape(-1, self.width)
+        action = move_constant(self.middle, raw.device) + stretch * raw.reshape(-1, self.width)
         log_prob: Tensor = distribution.log_prob(action.reshape(-1, *self.event))
         return log_prob.reshape(len(action), -1).sum(1) + stretch.log().sum()
 
@@ -155,6 +157,12 @@ class Family:
         with GENERATOR, torch.random.fork_rng(devices=[]):
             torch.default_generator.manual_seed(int(rng.integers(2**63)))
             return self._make_raw(self._unpack(torch.from_numpy(params)).sample()).numpy()
+
+    def sample_tensors(self, params: Tensor) -> Tensor:
+        """Sample raw actions on the device of the parameters. `Normal.sample` would wait for that."""
+        distribution = self._unpack(params)
+        with GENERATOR if params.is_cpu else nullcontext():
+            return self._make_raw(distribution.rsample() if distribution.has_rsample else distribution.sample())
 
     def log_prob(self, params: Array, action: Array) -> Array:
         """Return the log-probabilities of raw actions."""

@@ -16,7 +16,7 @@ from slipstream.nets.own.form import DISTRIBUTION, MEANS, Form, call_module, joi
 from slipstream.nets.own.keras_model import KerasModule
 from slipstream.nets.own.parameters import read_gaussian, read_log_std, read_logits
 from slipstream.nets.own.task import Task
-from slipstream.nets.own.unrolling import act_in_kernels, unroll_cells
+from slipstream.nets.own.unrolling import act_in_kernels, has_plain_cells, unroll_cells
 from slipstream.nets.policy import Policy
 from slipstream.nets.transfers import move
 from slipstream.nets.user_modules.buffers import Roles, assign_roles, store_buffers
@@ -116,7 +116,7 @@ class OwnPolicy(Policy):
         with torch.autocast(obs.device.type, torch.bfloat16) if is_half else nullcontext():
             if not self.state_size:
                 params, value, _ = self._compute_rows(obs.reshape(T * B, *self.shape), state)
-            elif self.form.unrolls and not carry:
+            elif self.form.unrolls and not carry and (starts.is_cpu or has_plain_cells(self.network)):
                 with unroll_cells(self.network, self.form.state, state, starts, self.has_kernels):
                     unused = state.new_zeros(T * B, self.state_size)
                     params, value, _ = self._compute_rows(obs.reshape(T * B, *self.shape), unused)

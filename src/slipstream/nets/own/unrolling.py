@@ -31,6 +31,15 @@ def keep_grus_in_torch(module: nn.Module) -> None:
             vars(cell)[STAYS_IN_TORCH] = True
 
 
+def _is_plain(cell: Any) -> bool:
+    return isinstance(cell, LSTMS | GRUS) and cell.bias and len([*cell.parameters()]) == 4
+
+
+def has_plain_cells(module: nn.Module) -> bool:
+    """Tell whether each cell is one layer of an LSTM or a GRU, which can be unrolled with `starts` on a device."""
+    return all(map(_is_plain, list_recurrent_modules(module)))
+
+
 class Unrolled(LSTM):
     """Any cell or recurrent layer, with the resets of `cores.LSTM`. It computes only the outputs of its last layer."""
 
@@ -40,8 +49,7 @@ class Unrolled(LSTM):
         nn.Module.__init__(self)
         self.cell = cell
         self.shapes = shapes
-        is_plain = isinstance(cell, LSTMS | GRUS) and cell.bias and len([*cell.parameters()]) == 4
-        if in_kernels and is_plain and STAYS_IN_TORCH not in vars(cell):
+        if in_kernels and _is_plain(cell) and STAYS_IN_TORCH not in vars(cell):
             self.accelerator = compiled_lstm.run_lstm
 
     def _run(self, x: Tensor, state: Tensor) -> tuple[Tensor, Tensor]:

@@ -29,8 +29,8 @@ class OwnNetworkKind(PolicyKind):
     def build(self, objects: UserObjects, env: Description, on_device: bool) -> FlatNetwork:
         run = self.run
         path = compute_path.choose(run, objects, env)
-        if not isinstance(path, Library) or (on_device and run.device != "cpu"):
-            return flatten_module(run, own_network.build_own_module(run, objects, env), on_device)
+        if not isinstance(path, Library) or (on_device and run.has_owner):
+            return flatten_module(run, own_network.build_own_module(run, objects, env))
         network = own_network.make_traced_network(path, run, objects, env)
         return FlatNetwork(network, network.flat.weights, network.flat.gradient, network.flat.pieces, run)
 

@@ -17,7 +17,7 @@ from slipstream.config.run import Run
 from slipstream.errors import ConfigError
 from slipstream.exploration.interface import Predictor
 from slipstream.nets.actor_critic import ActorCritic
-from slipstream.nets.device import DeviceCopy, check_views, find_device
+from slipstream.nets.device import DeviceCopy, check_views, select_device
 from slipstream.nets.multi_policy import MultiPolicy, Network
 from slipstream.nets.precision import set_precision
 from slipstream.nets.tensors import Tensors, Terms, convert_to_tensors
@@ -42,15 +42,7 @@ def _may_learn_in_training_mode(run: Run, network: Network) -> bool:
 class Backward:
     """An algorithm's loss and its gradient with respect to a policy's weights."""
 
-    def __init__(
-        self,
-        run: Run,
-        policy: Network,
-        target: Network | None,
-        log: Callable[..., None],
-        target_version: Callable[[], int] = lambda: -1,
-    ) -> None:
-        """`target_version()` is the update at which the target network last changed, or -1 if that is unknown."""
+    def __init__(self, run: Run, policy: Network, target: Network | None, log: Callable[..., None]) -> None:
         own = (p for name, p in policy.named_parameters() if not name.startswith(("novelty.", "ensemble.")))
         if not any(parameter.requires_grad for parameter in own):
             raise ConfigError("net.frozen: all parameters are frozen, so there is nothing to train")
@@ -59,10 +51,9 @@ class Backward:
         self.algorithm = find_algorithm(run.algorithm)
         networks = [n for n in (policy, target) if n is not None]
         self.twins: list[DeviceCopy] = []
-        self.networks = networks if run.device == "cpu" else [self.copy_to_device(network) for network in networks]
+        self.networks = [self.copy_to_device(network) for network in networks] if run.has_owner else networks
         self.device = self.twins[0].device if self.twins else CPU
-        self.takes_tensors, self.stays_on_device = self.algorithm.takes_tensors, run.stays_on_device
-        self.target_version = target_version
+        self.takes_tensors = self.algorithm.takes_tensors
         self.shortcut: Shortcut | None = None
         for text in {set_precision(network, run.precision) for network in self.networks} - {""}:
             warn("speed", text, log)
@@ -78,7 +69,7 @@ class Backward:
 
     def copy_to_device(self, network: Network) -> Network:
         """Return a network's copy on the run's device."""
-        self.twins.append(DeviceCopy(network, find_device(self.run.device)))
+        self.twins.append(DeviceCopy(network, select_device(self.run.device)))
         return self.twins[-1].network
 
     def get_predictor(self) -> Predictor:
@@ -104,9 +95,6 @@ class Backward:
 
     def get_network(self) -> Network:
         """Return the online network with the current weights."""
-        if self.twins and not self.stays_on_device:
-            for twin, version in zip(self.twins, (-1, self.target_version()), strict=False):
-                twin.upload_weights(version)
         return self.networks[0]
 
     def compute_gradient(
@@ -136,11 +124,7 @@ class Backward:
 
         `steps` are those of the run so far; `auxiliary()` adds the gradient of another loss and returns its terms.
         """
-        self.get_network()
-        terms = read_terms(self.accumulate_gradient(batch, steps)) | auxiliary()
-        for twin in self.twins[:1]:
-            twin.download_gradient()
-        return terms
+        return read_terms(self.accumulate_gradient(batch, steps)) | auxiliary()
 
     def accumulate_gradient(self, batch: object, steps: int) -> Terms:
         """Add the gradient of the loss to that of the learning network; the terms may be tensors on its device."""

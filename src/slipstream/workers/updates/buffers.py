@@ -70,8 +70,7 @@ class BufferUpdates:
         before = [self.weights[span].copy() for span in self.spans]
         with self.update_in_place(key, is_last):
             yield
-        learned = self.backward.twins[0].weights if self.backward.twins else torch.from_numpy(self.weights)
-        self.values = [learned[span].cpu().numpy().copy() for span in self.spans]
+        self.values = [self.weights[span].copy() for span in self.spans]
         for span, values in zip(self.spans, before, strict=True):
             self.weights[span] = values
 

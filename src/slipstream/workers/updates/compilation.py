@@ -18,7 +18,6 @@ from slipstream.workers.updates.autograd import Backward, Shortcut
 
 def _find_obstacle(policy: PolicyCopy, backward: Backward) -> str:
     obstacles = {
-        "graphs are compiled for the CPU alone": backward.run.device != "cpu",
         "it takes NumPy arrays; write it with @tensor_loss as in ppo.py": not backward.takes_tensors,
         "the agents have different networks": isinstance(policy.network, MultiPolicy),
         "training updates buffers of the network, such as BatchNorm's": any(policy.flat.list_changing_buffers()),
@@ -30,7 +29,7 @@ def make_shortcut(context: WorkerContext, policy: PolicyCopy, backward: Backward
     """Make the shortcut of a run that compiles its loss."""
     run = context.run
     first = find_start_of_compiled_loss(run)
-    if first == math.inf:
+    if first == math.inf or run.has_owner:  # a device captures graphs of its own
         return None
     if obstacle := _find_obstacle(policy, backward):
         text = f"compile: the loss runs in eager torch, as {obstacle}"

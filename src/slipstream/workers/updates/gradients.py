@@ -50,6 +50,8 @@ def make_backward(context: WorkerContext, policy: PolicyCopy) -> Differentiator:
     run = context.run
     if UpdateSettings.from_run(run).standardizes:
         run = replace(run, algo=replace(run.algo, normalize_advantages=False))
+    if run.has_owner and "fresh_gradients" in vars(run.algo):  # it learns with its newest weights
+        run = replace(run, algo=replace(run.algo, fresh_gradients=True))
     if run.split.shards > 1 and can_shard(run, policy.network):
         return ShardedBackward(run, cast(CompiledPolicy, policy.network))
     if isinstance(policy.network, Compiled):
@@ -60,11 +62,11 @@ def make_backward(context: WorkerContext, policy: PolicyCopy) -> Differentiator:
 
     assert not isinstance(policy.network, TorchFree)
     assert not isinstance(policy.target, TorchFree)
-    backward = Backward(run, policy.network, policy.target, context.log, lambda: policy.snapshot.held)
+    backward = Backward(run, policy.network, policy.target, context.log)
     backward.shortcut = make_shortcut(context, policy, backward)
     seeds = derive_seeds(run, Role.DEVICE, context.index, context.incarnation)
     seed_device(run.device, int(seeds.generate_state(1)[0]))
-    if run.stays_on_device and policy.magnets:
+    if run.has_owner and policy.magnets:
         policy.magnets = (backward.copy_to_device(cast("Network", policy.magnets[0])),)
     if policy.exploration.has_loss:
         policy.exploration.attach(backward.get_predictor())
@@ -115,7 +117,7 @@ class Gradients:
 
     @cached_property
     def _acting(self) -> Forward:
-        if not self.context.run.stays_on_device:
+        if not self.context.run.has_owner:
             return self.policy.flat.make_acting_functions()[0]
         from slipstream.nets.torch_forward import make_torch_forward  # imports torch
 
@@ -165,7 +167,6 @@ class Gradients:
                 experience = transform(experience, rng)
             self.experience = experience
         if exploration.has_loss and experience.samples:
-            self.learning.get_network()  # brings the newest weights to the device
             self.auxiliary = exploration.before_update(experience, moments, self.context.numbers)
         self._prepare_epochs(rng)
 

@@ -11,11 +11,14 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from slipstream.nets.graphs.checks import Results
 from slipstream.nets.graphs.experience import Call, StandIn, list_minibatch_arguments
-from slipstream.nets.graphs.function import Compilation, Graph, GraphFunction, Results
+from slipstream.nets.graphs.function import Compilation, Graph, GraphFunction
 from slipstream.nets.graphs.recording import Recording
 from slipstream.nets.graphs.source import Source
 from slipstream.nets.policy import locate_parameters
+from slipstream.nets.tensors import convert_term
+from slipstream.nets.transfers import CPU
 from slipstream.nets.user_modules.buffers import list_weights
 from slipstream.rollout import Array
 from slipstream.varying import Varying
@@ -105,11 +108,6 @@ class GraphGradient(GraphFunction):
         parts.append(torch.zeros(len(self.gradient) - end))
         recording.names = list(terms)
         flat = torch.cat([part for part in parts if part.numel()])
-        outputs = [flat, torch.stack([*map(_convert_term, terms.values())])]
+        outputs = [flat, torch.stack([convert_term(term, CPU) for term in terms.values()])]
         errors = experience.td_errors if isinstance(experience, StandIn) else None
         return outputs if errors is None else [*outputs, errors]
-
-
-def _convert_term(term: object) -> Tensor:
-    value = term.make_tensor() if isinstance(term, Varying) else term
-    return (value.detach().reshape(()) if isinstance(value, Tensor) else torch.full((), cast(float, value))).float()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import AbstractContextManager, nullcontext
 from time import perf_counter
 
 from slipstream.assembly.updates import make_rule
@@ -20,6 +21,10 @@ class HostUpdater:
         self.store = store
         self.rule = make_rule(learner.context.run, store, learner.env)
         self.burst = make_burst_runner(learner.gradients, store, self.rule, learner.source)
+
+    def open(self) -> AbstractContextManager[None]:
+        """See `Updater.open`: it needs nothing."""
+        return nullcontext()
 
     def pull(self) -> None:
         """See `Updater.pull`."""

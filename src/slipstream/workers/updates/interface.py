@@ -1,12 +1,13 @@
 """The two interfaces of an update.
 
-An `Updater` makes all updates of a batch: on the host (`host.py`) or on a device (`device/`). Its gradients come from a
-`Differentiator`: the kernels (`kernels.py`) or autograd (`autograd.py`).
+An `Updater` makes all updates of a batch: on the host (`host.py`) or on a device (`../device/`). Its gradients come
+from a `Differentiator`: the kernels (`kernels.py`) or autograd (`autograd.py`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Any, Protocol
 
@@ -19,6 +20,9 @@ from slipstream.rollout import Array
 
 class Updater(Protocol):
     """Turns a learner's batches into versions of the weights."""
+
+    def open(self) -> AbstractContextManager[None]:
+        """Enclose all further calls."""
 
     def pull(self) -> None:
         """Bring the learner's snapshot up to date."""
@@ -58,7 +62,7 @@ class UpdateSettings:
     Attributes:
         hyper: the algorithm's hyperparameters.
         joint: several workers compute each update together, and the optimizer clips their mean.
-        standardizes: advantages are standardized outside the loss: across workers or shards, or for a device.
+        standardizes: advantages are standardized outside the loss: across workers or shards.
         shares_kl: workers exchange the KL divergence after each minibatch, as it can stop the epochs.
         reports_kl: the KL divergence controls the learning rate.
         needs_read: a gradient travels with the weights that it was computed from.
@@ -80,7 +84,7 @@ class UpdateSettings:
         return UpdateSettings(
             hyper=run.algo,
             joint=joint,
-            standardizes=(joint or run.stays_on_device or run.split.shards > 1) and run.traits.standardize is not None,
+            standardizes=(joint or run.split.shards > 1) and run.traits.standardize is not None,
             shares_kl=joint and bool(vars(run.algo).get("target_kl")),
             reports_kl=make_kl_control(run) is not None,
             needs_read=run.rule_options.delay_compensation != "none",

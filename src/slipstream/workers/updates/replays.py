@@ -19,7 +19,9 @@ class Replays:
 
     def __init__(self, context: WorkerContext) -> None:
         self.context = context
-        self.buffer = RolloutReplay(context.run.algo.replay_rollouts, context.run.replay)
+        run = context.run
+        shares = -(-run.worker_count // run.batch_rollouts) if run.has_owner else 1  # it stores those of all workers
+        self.buffer = RolloutReplay(run.algo.replay_rollouts * shares, run.replay)
         self.left = 0
         self.cells: Array | None = None  # of the replay whose gradient is being computed
 

@@ -58,7 +58,7 @@ class Clone:
         if isinstance(network, SmallPolicy):
             network.uses_feedback = False
         self.network, self.normalizer, self.moments = network, normalizer, np.zeros(sum(get_moment_sizes(run, env)))
-        flat = flatten_module(run, network, on_device=False)
+        flat = flatten_module(run, network)
         self.weights, self.gradient = flat.weights, flat.gradient
         self.roles = flat.name_roles()
         for piece in flat.list_changing_buffers()[1]:  # the delivered policy has no noise

@@ -35,7 +35,7 @@ class Imitation:
         self.examples = Examples(**checkpoint.read_part(context.home / EXAMPLES_FILE)[1])
         module = make_network(self.run, context.objects, env).eval()
         assert isinstance(module, Policy)
-        flat = flatten_module(self.run, module, on_device=False)
+        flat = flatten_module(self.run, module)
         self.module, self.gradient = module, flat.gradient
         adopt(module, policy.snapshot.weights)
         actor = set(flat.name_roles().actor)

@@ -29,7 +29,7 @@ class OwnLowLevelKind(PolicyKind):
     traits = OwnNetworkKind.traits
 
     def build(self, objects: UserObjects, env: Description, on_device: bool) -> FlatNetwork:
-        return flatten_module(self.run, self.make_module(objects, env), on_device)
+        return flatten_module(self.run, self.make_module(objects, env))
 
     def initialize(self, flat: FlatNetwork, env: Environment, own_torso: bool) -> Traits:
         return OwnNetworkKind(self.run).initialize(flat, env, own_torso)

@@ -1,4 +1,4 @@
-"""Updates on a device: enqueue a group of updates, then read its metrics and publish one version.
+"""Updates from batches that the host prepares: enqueue a group, then read its metrics and publish one version.
 
 A group is one batch of rollouts, or several batches from the replay buffer. The host prepares and uploads the next
 batch while the device learns. Experience counts as consumed only when its group is published, so the successor of a
@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator
-from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from time import perf_counter
 from typing import cast
@@ -19,8 +18,8 @@ import torch
 from torch import Tensor
 
 from slipstream.algos import _minibatches
-from slipstream.assembly.normalization import get_moment_sizes
-from slipstream.assembly.updates import get_rate_factor, make_optimizer
+from slipstream.assembly.features import GradientHook
+from slipstream.assembly.updates import get_rate_factor
 from slipstream.assembly.worker_context import get_arrays
 from slipstream.config.process_layout import DEVICE_GROUP_UPDATES
 from slipstream.experience.replay_buffer.batches import ReplayBatches
@@ -28,16 +27,15 @@ from slipstream.nets.multi_policy import MultiPolicy
 from slipstream.nets.tensors import Tensors, Terms, convert_to_tensors
 from slipstream.nets.transfers import download, read_terms, upload
 from slipstream.rollout import Array, Drawn, Rollout
-from slipstream.store.clipping import count_clipping
 from slipstream.store.contribution import Contribution
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Header, Stage, Word
 from slipstream.store.parameters import Store
 from slipstream.store.running_stats import merge_each
+from slipstream.workers.device.lanes import Work
+from slipstream.workers.device.minibatches import cut_minibatches
+from slipstream.workers.device.updater import DeviceUpdater
 from slipstream.workers.learner import Learner
-from slipstream.workers.updates.autograd import Backward
-from slipstream.workers.updates.device.minibatches import cut_minibatches
-from slipstream.workers.updates.device.optimizer import DeviceOptimizer
 
 MAX_GROUP_SECONDS = 0.1  # for which actors may lack finished updates
 
@@ -46,7 +44,7 @@ MAX_GROUP_SECONDS = 0.1  # for which actors may lack finished updates
 class Group:
     """The batches whose updates are enqueued on the device and not yet published."""
 
-    begun: float = field(default_factory=perf_counter)
+    work: Work | None = None
     contributions: list[Contribution] = field(default_factory=list)  # of each batch, without a gradient
     releases: list[Callable[[], None]] = field(default_factory=list)
     td_errors: list[tuple[Drawn, Tensor]] = field(default_factory=list)
@@ -54,22 +52,14 @@ class Group:
     norms: list[Tensor] = field(default_factory=list)  # of each update and network
 
 
-class DeviceUpdater:
-    """The `Updater` of the only learner of a run on a device."""
+class EagerUpdater(DeviceUpdater):
+    """The `Updater` of any algorithm and feature on a device."""
 
     def __init__(self, learner: Learner, store: Store) -> None:
-        run = learner.context.run
-        backward = cast(Backward, learner.gradients.learning)
-        self.learner = learner
-        self.context = learner.context
-        self.policy = learner.policy
-        self.gradients = learner.gradients
+        super().__init__(learner, store)
+        backward = self.backward
         self.source = learner.source
-        self.backward = backward
-        self.store = store
         self.group = Group()
-        self.shared = make_optimizer(run, store, get_moment_sizes(run, learner.env))
-        self.optimizer = DeviceOptimizer(self.shared, backward.twins, run.algo.max_gradient_norm)
         self.cuts_minibatches = backward.takes_tensors and backward.algorithm.minibatch is _minibatches.minibatch
         # A `prepare` that was written for NumPy may read `data["obs"]`, and a team finds its networks there.
         prepare, modules = backward.algorithm.prepare, (backward.algorithm.loss.__module__, "slipstream.algos.appo")
@@ -78,12 +68,8 @@ class DeviceUpdater:
             and (prepare is None or (self.cuts_minibatches and prepare.__module__ in modules))
             and not (self.gradients.transforms or isinstance(backward.policy, MultiPolicy))
         )
-        self.optimizer.load_state(store.current)
-        store.read(self.policy.snapshot)
-
-    def pull(self) -> None:
-        """See `Updater.pull`: the snapshot is ahead of the store."""
-        self.context.row[Counter.BEAT] += 1
+        self.no_statistics = self.optimizer.weights.new_zeros(0)
+        self.make_server(self.no_statistics, frames=None)
 
     def learn_from_batch(self) -> None:
         """Enqueue the next batch's updates, after publishing the group if that is due."""
@@ -94,38 +80,36 @@ class DeviceUpdater:
         fresh = self._fetch_batch()
         if on_policy:
             self.publish()
-        elif self.group.contributions and fresh is None:
-            begun = perf_counter()
-            self.store.bell.wait()
-            self.store.spans.add(Counter.T_IDLE, begun)
-        if fresh is not None:
+        if fresh is None:
+            self.wait_for_actors()
+            return
+        with self.take_turn():
             self.enqueue_batch(fresh)
 
     def _is_group_full(self) -> bool:
-        if not self.group.contributions:
+        if self.group.work is None:
             return False
-        if perf_counter() > self.group.begun + MAX_GROUP_SECONDS:
+        if perf_counter() > self.group.work.begun + MAX_GROUP_SECONDS:
             return True
         return not 0 < len(self.group.terms) < DEVICE_GROUP_UPDATES
 
     def _fetch_batch(self) -> Rollout | Drawn | None:
-        """Take the next batch and start its upload; wait for one only if nothing is left to publish."""
+        """Take the next batch, if it has arrived, and start its upload."""
         if isinstance(self.source, ReplayBatches):
             self.source.limiter.unpublished = len(self.group.terms)
-        fresh = self.learner.take_batch(lambda: bool(self.group.contributions or self.store.control[Word.STOP]))
+        fresh = self.learner.take_batch(lambda: True)
         if isinstance(fresh, Rollout) and self.uploads_obs:
-            fresh.uploaded_obs = upload(fresh.obs, self.backward.device)
+            with self.take_turn():
+                fresh.uploaded_obs = upload(fresh.obs, self.device)
         return fresh
 
     def enqueue_batch(self, fresh: Rollout | Drawn) -> None:
         """Enqueue all updates of a batch."""
-        run, row, gradients, snapshot = self.context.run, self.context.row, self.gradients, self.policy.snapshot
-        if not self.group.contributions:
-            self.group = Group()
+        run, row, gradients, snapshot = self.run, self.context.row, self.gradients, self.policy.snapshot
+        self.group.work = self.group.work or Work(self.lane)
         row[Counter.PHASE], begun, algorithm = Phase.GRADIENT, perf_counter(), self.backward.algorithm
         self.context.count(fresh, snapshot.tick, marked=True)
         gradients.begin(fresh, True, self.source.rng)
-        gradients.apply_shared_statistics()
         rate = algorithm.learning_rate(run.algo, snapshot.steps, horizon=run.total_steps) * get_rate_factor(
             run, self.store
         )
@@ -149,60 +133,87 @@ class DeviceUpdater:
 
     def _iterate_batches(self) -> Iterator[object]:
         """Yield the argument of the loss for each update."""
-        gradients, device = self.gradients, self.backward.device
-        if gradients.left and self.cuts_minibatches:
-            yield from cut_minibatches(gradients.epochs.data, cast(Rollout, gradients.experience).uploaded_obs, device)
-        else:
-            for _ in range(max(1, gradients.left)):
-                yield convert_to_tensors(gradients.batch, device) if self.backward.takes_tensors else gradients.batch
+        gradients, replays = self.gradients, self.gradients.replays
+        if gradients.epochs.left and self.cuts_minibatches:
+            obs = cast(Rollout, gradients.experience).uploaded_obs
+            yield from cut_minibatches(gradients.epochs.data, obs, self.device)
+            return
+        for _ in range(max(1, gradients.epochs.left)):
+            yield self._convert_batch()
+        while replays is not None:
+            replays.advance(cast(Rollout, gradients.experience), finite=True)
+            if not replays.left:
+                return
+            gradients.experience = replays.sample()
+            gradients.auxiliary = {}
+            yield self._convert_batch()
+
+    def _convert_batch(self) -> object:
+        batch = self.gradients.batch
+        return convert_to_tensors(batch, self.device) if self.backward.takes_tensors else batch
 
     def _enqueue_update(self, batch: object, learning_rate: float) -> Terms:
         optimizer, group = self.optimizer, self.group
-        optimizer.gradient.zero_()
-        key, buffers = (self.context.index, optimizer.version), self.gradients.buffers
-        with (
-            buffers.update_in_place(key, self.gradients.left <= 1) if buffers else nullcontext(),
-            self.backward.training_mode(*key),
-        ):
-            terms = self.backward.accumulate_gradient(batch, self.policy.snapshot.steps)
-            terms |= self.gradients.add_auxiliary_gradient()
-        if self.policy.trainable < len(optimizer.gradient):
-            optimizer.gradient[self.policy.trainable :].zero_()
+        hooks = [hook for hook in self.gradients.hooks if hook.active]
+        terms = self.compute_gradient(batch, self.policy.snapshot.steps, self.gradients.left <= 1)
+        if hooks:
+            terms |= self._adjust_gradient(hooks)
         group.terms.append(terms)
         group.norms += optimizer.clip_gradient()
-        optimizer.apply_gradient(learning_rate)
+        optimizer.apply_gradient(learning_rate, optimizer.count_update())
         if isinstance(batch, Tensors) and batch.td_errors is not None:
             group.td_errors.append((batch.host, batch.td_errors))
+        return terms
+
+    def _adjust_gradient(self, hooks: list[GradientHook]) -> dict[str, float]:
+        """Let features change the gradient on the host, as the imitation of a clone does early in its run."""
+        optimizer, policy, buffers = self.optimizer, self.policy, self.gradients.buffers
+        before = policy.snapshot.weights.copy()
+        policy.snapshot.weights[:], policy.gradient[:] = download([optimizer.weights, optimizer.gradient])
+        policy.snapshot.numbers[Header.VERSION] = optimizer.version
+        terms = {name: value for hook in hooks for name, value in hook.adjust().items()}
+        optimizer.gradient.copy_(upload(policy.gradient, self.device))
+        if buffers is not None and any(hook.holds_actor for hook in hooks):  # it keeps its statistics too
+            for span in buffers.spans_of_actor:
+                policy.snapshot.weights[span] = before[span]
+                optimizer.weights[span] = upload(before[span], self.device)
         return terms
 
     def publish(self) -> None:
         """Wait for the device, and publish its state. A group with a loss or gradient that is not finite is undone."""
         group = self.group
-        if not group.contributions:
+        if group.work is None:
             return
         store = self.store
         row = self.context.row
         self.group = Group()
         begun = perf_counter()
-        state = self._download_group(group) if group.terms else None
+        with self.take_turn():
+            state = self._download_group(group, group.work) if group.terms else None
         store.spans.add(Counter.T_GRADIENT, begun, self.optimizer.version)
         row[Counter.PULLED] = store.current.version
         with store.update() as slot:
             self.shared.apply(slot, group.contributions, lambda steps: 0.0)
             if state is not None:
-                self.optimizer.store_state(slot, state)
+                self.optimizer.store_state(slot, state, self.optimizer.version)
         row[Counter.STEPS] += sum(contribution.samples for contribution in group.contributions)
         store.read(self.policy.snapshot)
+        self.book_memory()
         for release in group.releases:
             release()
 
-    def _download_group(self, group: Group) -> list[Array] | None:
+    def _download_group(self, group: Group, work: Work) -> list[Array] | None:
         """Record the group's metrics and TD errors, and return the device's state; None if the group was undone."""
         optimizer, row = self.optimizer, self.context.row
         remote = [(terms, name) for terms in group.terms for name, term in terms.items() if _is_remote(term)]
         with torch.no_grad():
             scalars = torch.stack([*(cast(Tensor, terms[name]) for terms, name in remote), *group.norms])
+        if self.server is not None:
+            slot = self.server.versions.find_free_slot(())
+            self.server.versions.write(upload(np.array([slot]), self.device), optimizer.weights, self.no_statistics)
+        work.close()
         numbers, *arrays = download([scalars, *(errors for _, errors in group.td_errors), *optimizer.state])
+        row[Counter.T_DEVICE_LEARNS] += work.wait()
         for (terms, name), number in zip(remote, numbers.tolist(), strict=False):
             terms[name] = number
         norms = numbers[len(remote) :].reshape(len(group.terms), -1).astype(np.float64)
@@ -214,14 +225,12 @@ class DeviceUpdater:
             why = f"a loss or gradient of the last {len(metrics)} updates not finite"
             self.context.report_non_finite(why, self.policy.snapshot, get_arrays(self.gradients.experience))
             return None
-        for update in metrics:
-            self.gradients.record_terms(update)
+        if self.server is not None:
+            self.server.versions.offer(slot, optimizer.version)
+        for update, of_networks in zip(metrics, norms.tolist(), strict=True):
+            self.book_update(update, of_networks)
         if self.gradients.settings.reports_kl and "approx_kl" in metrics[-1]:
             group.contributions[-1].sums = np.array([1.0, metrics[-1]["approx_kl"]])
-        row[Counter.UPDATES] += len(metrics)
-        row[Counter.HISTOGRAM] += len(metrics)  # no gradient is stale
-        for of_networks in norms.tolist():
-            count_clipping(row, of_networks, optimizer.max_norm)
         if self.store.control[Word.SAMPLE_WANTED]:
             self.store.save_gradient_sample(download([optimizer.gradient])[0])
         return arrays[len(group.td_errors) :]

@@ -1,10 +1,9 @@
-"""Learning on a GPU: on the real one where there is one, else on the simulated one, which also counts transfers."""
+"""Whole runs on a device, with its plans and its refusals."""
 
 from __future__ import annotations
 
 import os
 import signal
-from contextlib import closing
 from functools import partial
 from pathlib import Path
 
@@ -13,42 +12,20 @@ import numpy as np
 import pytest
 import torch
 from plans import plan_for
-from simulated_gpu import SITE, SimulatedGpu
 
 import slipstream as ss
-from benchmarks.system.lockstep import Lockstep, compare_updates
-from slipstream.algos import ppo
 from slipstream.config.facts import Facts
-from slipstream.nets import transfers
-from slipstream.nets.device import list_devices
-from slipstream.nets.kernels.policy import CompiledPolicy
+from slipstream.config.files import run_from_dict
 from slipstream.nets.transfers import download, upload
-from slipstream.planning.devices import Gpu, find_gpu
+from slipstream.planning.completion import complete_run
+from slipstream.planning.devices import Gpu
 from slipstream.planning.resolver import resolve_again
 from slipstream.store.counters import Counter
 from slipstream.tools import doctor
 
-REAL = find_gpu() if len(list_devices()) > 1 else "cpu"
 QUIET = {"show": "none", "verdict": False, "watch.tensorboard": False}
 SMALL = {"net.hidden": (16, 16), "replay.batch": 16, "replay.start": 64, "replay.capacity": 5_000}
 PPO = {"algorithm": "ppo", "algo.epochs": 2, "algo.minibatches": 3, "algo.rollout_steps": 40, "copies": 4}
-
-
-@pytest.fixture
-def simulated(request, monkeypatch):
-    gpu = SimulatedGpu(getattr(request, "param", "cuda"))
-    gpu.install(monkeypatch.setattr)
-    monkeypatch.setenv("SIMULATED_GPU", gpu.device.type)
-    monkeypatch.syspath_prepend(SITE)  # workers get sys.path as their PYTHONPATH
-    transfers._get_upload_stream.cache_clear()
-    yield gpu
-    gpu.leave()
-    transfers._get_upload_stream.cache_clear()
-
-
-@pytest.fixture
-def device(request):
-    return REAL if REAL != "cpu" else request.getfixturevalue("simulated").device.type
 
 
 def test_the_simulation_refuses_what_the_hardware_does(simulated):
@@ -59,7 +36,7 @@ def test_the_simulation_refuses_what_the_hardware_does(simulated):
     with pytest.raises(TypeError, match="numpy"):
         (2 * remote).numpy()
     assert remote.to("cpu", non_blocking=True).isnan().all()
-    assert simulated.counts == {"bytes": 24, "synchronizations": 0}
+    assert (simulated.counts["bytes"], simulated.counts["synchronizations"]) == (24, 0)
     assert download([remote[remote > 0]])[0].sum() == remote.sum().item() == 3
     assert simulated.counts["synchronizations"] == 3
     simulated.owner = -1
@@ -67,152 +44,116 @@ def test_the_simulation_refuses_what_the_hardware_does(simulated):
         remote + 1
 
 
-HINDSIGHT = {"algorithm": "impala", "algo.hindsight": 1, "algo.rollout_steps": 6, "copies": 2, "net.core": "lstm"}
-CASES = {
-    "ppo": ("CartPole-v1", PPO | {"algo.desired_kl": 1e-7}),
-    "ppo, magnet": ("Pendulum-v1", PPO | {"algo.magnet": 0.5, "algo.magnet_tau": 0.2, "normalize_observations": True}),
-    "ppo, attention": ("CartPole-v1", PPO | {"net.core": "attention", "net.core_size": 8}),
-    "ppo, rnd, early stop": ("CartPole-v1", PPO | {"explore": "rnd", "algo.target_kl": 1e-9}),
-    "ppo, team": ("pettingzoo:mpe/simple_spread_v4", PPO | {"policies": "per-agent"}),
-    "ppo, frames": ("ALE/Pong-v5", PPO | {"algo.rollout_steps": 6, "copies": 2}),
-    "ppo, tables": ("table_envs:Heaters", PPO | {"net.torso": "table", "normalize_observations": True}),
-    "dqn, tables": ("table_envs:Offers", SMALL | {"algorithm": "dqn", "net.torso": "table"}),
-    "muon": ("Pendulum-v1", SMALL | {"algorithm": "td3", "algo.optimizer": "muon"}),
-    "appo": ("CartPole-v1", {"algorithm": "appo", "algo.optimizer": "rmsprop"}),
-    "impala": ("CartPole-v1", {"algorithm": "impala", "net.core": "lstm", "algo.optimizer": "sgd"}),
-    "dqn": ("CartPole-v1", SMALL | {"algorithm": "dqn", "replay.kind": "prioritized", "algo.quantiles": 3}),
-    "dqn, lstm": ("CartPole-v1", SMALL | {"algorithm": "dqn", "net.core": "lstm", "replay.batch": 64}),
-    "dqn, ensemble": ("CartPole-v1", SMALL | {"algorithm": "dqn", "explore": "ucb", "algo.target_every": 3}),
-    "sac": ("Pendulum-v1", SMALL | {"algorithm": "sac", "algo.critics": 3, "algo.chosen": 2}),
-    "td3": ("Pendulum-v1", SMALL | {"algorithm": "td3", "algo.weight_decay": 1.0}),
-    "tqc": ("Pendulum-v1", SMALL | {"algorithm": "tqc"}),
-    "impala, hindsight": ("goal_envs:Reach", HINDSIGHT),
-    "xqc": (
-        "Pendulum-v1",
-        SMALL | {"algorithm": "xqc", "algo.critic_hidden": (16, 16), "algo.epsilon": 1e-5, "compile": False},
-    ),
-}
+@pytest.mark.trains
+@pytest.mark.exhaustive(keep=3)
+@pytest.mark.parametrize(
+    ("env", "options", "batch"),
+    [
+        ("CartPole-v1", {"algorithm": "a3c", "update": "server", "compress": "topk:0.1"}, 1),
+        ("CartPole-v1", {"algorithm": "a3c", "update": "gossip"}, 1),
+        ("CartPole-v1", {"algorithm": "a3c", "update": "server", "rule.quorum": 2}, 2),
+        ("CartPole-v1", {"algorithm": "a3c", "update": "sync"}, 2),
+        ("CartPole-v1", {"algorithm": "nstep_q", "update": "hogwild"}, 1),
+        ("goal_envs:Reach", {"algorithm": "a3c", "algo.hindsight": 1}, 1),
+    ],
+)
+def test_an_update_rule_says_how_many_rollouts_make_a_gradient(env, options, batch, device, tmp_path):
+    options = options | {"workers": 2, "copies": 2, "algo.rollout_steps": 10, "total_steps": 400}
+    result = ss.train(env, device=device, backend="thread", run=tmp_path / "r", **options, **QUIET)
+    assert result.summary["restarts"] == 0
+    assert 0.85 * 20 * batch <= result.steps / result.updates <= 20 * batch
+    assert result.summary["inference_batch_mean"] >= 2
+    assert 0 < result.summary["gpu_busy_share"] <= 1
+    assert result.summary["gpu_memory_mib"] > 0
+    log = (tmp_path / "r" / "log.jsonl").read_text()
+    assert ("compress: topk:0.1 changes nothing" in log) == ("compress" in options)
 
 
-@pytest.mark.heavy
-@pytest.mark.exhaustive(keep=5)
-@pytest.mark.parametrize("case", CASES)
-def test_the_first_updates_are_those_of_the_cpu(case, device):
-    env, options = CASES[case]
-    if "/" in env:
-        pytest.importorskip("ale_py" if env.startswith("ALE") else "mpe2")
-    errors = compare_updates(env, options, device)
-    assert max(errors.values()) < (1e-2 if REAL == "cpu" else 5e-2), errors  # a GPU's convolutions round to TF32
-
-
-@pytest.mark.heavy
-@pytest.mark.exhaustive(keep=2)
-@pytest.mark.parametrize("simulated", ["mps"], indirect=True)
-@pytest.mark.parametrize("case", ["ppo, magnet", "impala", "dqn", "sac", "xqc"])
-def test_mps_gets_no_float64(case, simulated):
-    assert max(compare_updates(*CASES[case], "mps").values()) < 1e-2
-
-
-def test_a_loss_for_numpy_learns_on_a_device(device, tmp_path):
-    (tmp_path / "wrapped.py").write_text(
-        "from slipstream.algos import ppo\n"
-        "from slipstream.algos.ppo import DEFAULTS_OF, Hyperparameters, minibatch, prepare\n"
-        "def loss(hyper, policy, batch, steps, horizon):\n"
-        "    total, terms = ppo.loss(hyper, policy, batch=batch, steps=steps, horizon=horizon)\n"
-        "    assert batch['obs'].flags and type(terms['loss']) is float\n"
-        "    return total, terms\n"
-    )
-    errors = compare_updates("CartPole-v1", PPO | {"algorithm": str(tmp_path / "wrapped.py")}, device)
-    assert max(errors.values()) < 1e-2
-
-
-@pytest.mark.heavy
-@pytest.mark.parametrize(("optimizer", "updates"), [("adam", 48), ("muon", 12)])
-def test_1024_steps_of_pong_copy_little_and_seldom_wait(optimizer, updates, simulated):
-    pytest.importorskip("ale_py")
-    options = {"device": "cuda", "copies": 8, "algo.rollout_steps": 128, "algo.optimizer": optimizer}
-    with closing(Lockstep("ALE/Pong-v5", options)) as run:
-        assert isinstance(run.actor.policy.network, CompiledPolicy)
-        simulated.counts.clear()
-        run.learn(1)
-        assert run.store.progress() == (updates, 1024)
-    assert simulated.counts["bytes"] < 20e6
-    assert simulated.counts["synchronizations"] == 2  # for GAE, and to publish
-
-
-@pytest.mark.guarantee
-@pytest.mark.heavy
-@pytest.mark.parametrize("case", ["dqn", "dqn, lstm", "sac", "td3", "tqc", "xqc"])
-def test_a_group_of_replay_updates_waits_once(case, simulated):
-    env, options = CASES[case]
-    with closing(Lockstep(env, options | {"device": "cuda"})) as run:
-        run.learn(1)
-        for _ in range(8):
-            run.collect()
-        simulated.counts.clear()
-        tick, version = run.store.tick, run.store.current.version
-        for _ in range(6):
-            run.updater.enqueue_batch(run.learner.take_batch(lambda: True))
-        run.updater.publish()
-        assert (run.store.tick, run.store.current.version) == (tick + 1, version + 6)
-    assert simulated.counts["synchronizations"] == 1
-
-
-def test_the_next_batch_is_uploaded_before_the_host_waits(simulated, monkeypatch):
-    with closing(Lockstep("CartPole-v1", PPO | {"device": "cuda"})) as run:
-        run.collect()
-        run.collect()
-        run.updater.learn_from_batch()
-        simulated.counts.clear()
-        seen, publish = [], run.updater.publish
-        monkeypatch.setattr(run.updater, "publish", lambda: (seen.append(+simulated.counts), publish()))
-        run.updater.learn_from_batch()
-        assert seen == [{"bytes": 41 * 4 * 4 * 4}]
-        assert run.store.current.applied.tolist() == [1]
-
-
-def test_updates_that_are_not_finite_are_undone(device, monkeypatch):
-    with closing(Lockstep("CartPole-v1", PPO | {"device": device})) as run:
-        run.learn(1)
-        before = run.store.current.trained.copy()
-        with monkeypatch.context() as patch:
-            patch.setattr(ppo, "scheduled", lambda *_: float("inf"))
-            run.collect()
-            run.learn_batch()
-        assert np.array_equal(run.store.current.trained, before)
-        run.learn(12)
-        assert run.store.row[Counter.NONFINITE] == 1
-        assert np.isfinite(run.store.current.weights).all()
+def balance(obs):
+    return int(obs[2] + 0.5 * obs[3] > 0)
 
 
 @pytest.mark.trains
+@pytest.mark.exhaustive(keep=2)
 @pytest.mark.parametrize(
     ("env", "options"),
     [
-        ("CartPole-v1", {"algorithm": "a3c", "workers": 2}),
-        ("CartPole-v1", {"algorithm": "nstep_q", "workers": 2}),
-        ("CartPole-v1", PPO | {"update": "sync", "workers": 2}),
+        ("CartPole-v1", PPO | {"init": balance, "cloning_steps": 400, "critic_steps": 200, "total_steps": 1_400}),
+        ("CartPole-v1", PPO | {"base": balance}),
+        ("CartPole-v1", {"algorithm": "a3c", "algo.replays": 1, "explore": "rnd"}),
+        ("CartPole-v1", PPO | {"explore": "counts"}),
+        ("Pendulum-v1", PPO | {"correlated_noise": 1.0}),
+        ("openspiel:tic_tac_toe", PPO | {"self_play": "pool", "pool.every": 200}),
         ("Pendulum-v1", SMALL | {"algorithm": "sac", "replay.learners": 2, "replay.updates_per_step": 0.05}),
+        (
+            "openspiel:tic_tac_toe",
+            SMALL | {"algorithm": "dqn", "split.inference": "server", "replay.updates_per_step": 0.05},
+        ),
     ],
 )
-def test_several_learning_workers_have_a_copy_and_a_seed_each(env, options, simulated, tmp_path):
-    result = ss.train(env, device="cuda", backend="thread", total_steps=900, run=tmp_path / "r", **options, **QUIET)
+def test_a_feature_trains_on_a_device(env, options, device, tmp_path):
+    pytest.importorskip("pyspiel" if ":" in env else "numpy")
+    options = {"total_steps": 800, "workers": 2, **options}
+    result = ss.train(env, device=device, backend="thread", run=tmp_path / "r", **options, **QUIET)
     assert result.updates > 0 == result.summary["restarts"]
-    assert len(set(simulated.seeds)) == 2
+    assert result.steps >= options["total_steps"]
+
+
+@pytest.mark.guarantee
+@pytest.mark.trains
+def test_a_run_survives_a_killed_actor_and_a_killed_owner_and_no_read_is_torn(device, tmp_path, monkeypatch):
+    (contexts := tmp_path / "contexts").mkdir()
+    monkeypatch.setenv("SIMULATED_GPU_CONTEXTS", str(contexts))
+
+    def kill(live):
+        live.steps_reach(300)
+        owners = {int(file.name) for file in contexts.iterdir() if harness.running(file.name)} - {os.getpid()}
+        assert owners == ({live.worker(2)} if "SIMULATED_GPU" in os.environ else set())
+        stopped = live.worker(0)
+        os.kill(stopped, signal.SIGSTOP)
+        live.steps_reach(live.steps + 600)  # it delays nobody
+        for seat in (0, 2):
+            os.kill(pid := stopped if seat == 0 else live.worker(seat), signal.SIGKILL)
+            live.worker(seat, but=pid)
+            sent = live.counter(0, Counter.STEPS)
+            harness.until(lambda: live.counter(0, Counter.STEPS) > sent + 300, 60)  # noqa: B023
+        live.steps_reach(live.steps + 300)
+        assert live.counter(2, Counter.READS) > 10
+        return True
+
+    options = {"algorithm": "a3c", "net.core": "lstm", "net.core_size": 8, "algo.rollout_steps": 8, "copies": 4}
+    options |= {"device": device, "workers": 2, "total_steps": 10**8, "target_return": None, "check_reads": True}
+    run = harness.train(tmp_path / "r", kill, **options, **QUIET)
+    assert isinstance(run.error, ss.Interrupted), run.error
+    assert (run.summary["restarts"], run.summary["reads_bad"]) == (2, 0)
+    assert not run.log("eager torch")
 
 
 @pytest.mark.trains
-def test_an_inference_server_acts_on_the_device(device, tmp_path):
-    options = {"algorithm": "impala", "workers": 2, "split.inference": "server", "backend": "thread"}
-    result = ss.train("CartPole-v1", device=device, total_steps=2_000, run=tmp_path / "r", **options, **QUIET)
-    assert result.summary["inference_batch_mean"] > 1
-    assert result.summary["restarts"] == 0
+def test_actors_import_no_torch(tmp_path):
+    (tmp_path / "plain.py").write_text(
+        "import sys\nfrom gymnasium.envs.classic_control import CartPoleEnv\n"
+        "class Plain(CartPoleEnv):\n"
+        "    steps = 0\n"
+        "    def step(self, action):\n"
+        "        self.steps += 1\n"
+        "        if self.steps == 2_500:\n"
+        f"            open({str(tmp_path / 'seen')!r}, 'a').write(str('torch' in sys.modules))\n"
+        "        return super().step(action)\n"
+    )
+    arguments = "--algo impala --split.inference server --net.core attention --net.core-size 8 --net.window 2"
+    arguments += " --workers 1 --copies 1 --algo.rollout-steps 200 --total-steps 2600 --no-verdict --run r"
+    done = harness.finish(harness.start("train", "plain.py:Plain", *arguments.split(), cwd=tmp_path, ready=False), 200)
+    assert done.code == 0, done.err
+    assert (tmp_path / "seen").read_text().endswith("False")
 
 
 @pytest.mark.guarantee
 @pytest.mark.trains
 @pytest.mark.exhaustive(keep=1)
-@pytest.mark.parametrize("options", [PPO, SMALL | {"algorithm": "dqn", "replay.samples_per_insert": 0.5}], ids=len)
+@pytest.mark.parametrize(
+    "options", [PPO, {"algorithm": "a3c"}, SMALL | {"algorithm": "dqn", "replay.samples_per_insert": 0.5}], ids=len
+)
 def test_a_killed_learner_is_replaced_and_checkpoints_change_sides(options, device, tmp_path):
     def kill_learner(live):
         live.steps_reach(1_000)
@@ -231,12 +172,39 @@ def test_a_killed_learner_is_replaced_and_checkpoints_change_sides(options, devi
     assert ss.evaluate(tmp_path / "r", episodes=2).mean > 5
 
 
-@pytest.mark.parametrize(("cores", "actors"), [(1, 1), (2, 1), (4, 3), (16, 15)])
-def test_a_device_has_one_learner_and_actors_on_the_other_cores(cores, actors):
+@pytest.mark.parametrize(("cores", "actors"), [(1, 2), (2, 2), (4, 6), (16, 30)])
+def test_a_device_has_one_owner_and_two_actors_for_each_other_core(cores, actors):
     pytest.importorskip("ale_py")
+    batches = {}
     for env, facts in (("ALE/Pong-v5", None), ("mine", Facts("categorical", images=True, features=7056))):
-        run = resolve_again(plan_for(env, {"device": "cuda"}, facts), cores=cores).run
-        assert (run.processes.hub_kinds, run.workers) == (("learner",), actors)
+        for algorithm in ("ppo", "a3c", "impala"):
+            plan = plan_for(env, {"device": "cuda", "algorithm": algorithm}, facts)
+            run, least = (resolve_again(plan, cores=each).run for each in (cores, 2))
+            assert (run.processes.hub_kinds, run.is_served) == (("learner",), True)
+            assert actors * (0.5 if facts else 1) <= run.workers <= actors
+            batches = [each.batch_rollouts * each.copies * each.algo.rollout_steps for each in (run, least)]
+            assert batches[0] == pytest.approx(batches[1], rel=0.02)
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"split": {"inference_wait": 0.5}}, "split.inference_wait: 0.5 is an option of split.inference: server"),
+        ({"split": {"inference": "server", "inference_batch": -1}}, "split.inference_batch: -1 is negative"),
+        ({"device": "gpu"}, "device: no such value 'gpu'"),
+        ({"algorithm": "a3c", "device": "cuda", "update": "slipstream.rules.lock"}, "takes its gradients on the host"),
+    ],
+)
+def test_invalid_options_are_rejected(options, message):
+    with pytest.raises(ss.ConfigError, match=message):
+        complete_run(run_from_dict({"algorithm": "impala", "workers": 1, **options}))
+
+
+@pytest.mark.trains
+def test_a_device_that_is_not_there_is_named_with_those_that_are(tmp_path):
+    with pytest.raises(ss.ConfigError, match=r"device: 'cuda:31' is not here.*; here is: cpu") as caught:
+        ss.train("CartPole-v1", algorithm="impala", device="cuda:31", run=tmp_path / "r", show="none")
+    assert "\n" not in str(caught.value)
 
 
 @pytest.mark.heavy
@@ -273,6 +241,8 @@ torch.cuda._lazy_init = refuse
 
 @pytest.mark.trains
 def test_a_card_with_an_old_driver_is_no_gpu(tmp_path, monkeypatch):
+    if torch.cuda.is_available():
+        pytest.skip("this process has a context already")
     (tmp_path / "sitecustomize.py").write_text(OLD_DRIVER)
     monkeypatch.syspath_prepend(tmp_path)
     plan = plan_for("mine", {"device": "auto"}, Facts("categorical", images=True, features=7056))
@@ -296,7 +266,7 @@ class Faulty(torch.nn.Module):
         self.fault = fault
 
     def forward(self, x):
-        if torch.is_grad_enabled() and self.fault == "memory":
+        if self.fault == ("memory" if torch.is_grad_enabled() else f"memory for {len(x)}"):
             raise torch.cuda.OutOfMemoryError("CUDA out of memory. Tried to allocate 2.00 GiB")
         if torch.is_grad_enabled() and self.fault == "weights":
             self.layer.weight.data = self.layer.weight.data.clamp(-1, 1)
@@ -308,10 +278,16 @@ class Faulty(torch.nn.Module):
 @pytest.mark.trains
 @pytest.mark.parametrize(
     ("fault", "message"),
-    [("memory", "the GPU is out of memory"), ("weights", "memory of torso.layer.weight"), ("gradient", "zero_grad")],
+    [
+        ("memory", "the GPU is out of memory.*algo.minibatches"),
+        ("memory for 13", "the GPU is out of memory.*copies"),
+        ("weights", "memory of torso.layer.weight"),
+        ("gradient", "zero_grad"),
+    ],
 )
 def test_a_full_gpu_and_a_parameter_that_leaves_its_vector_end_the_run_at_once(fault, message, tmp_path):
     options = {"backend": "thread", "workers": 1, "total_steps": 900, **PPO, **QUIET}
+    options |= {"split.inference": "server", "copies": 13} if "memory" in fault else {}
     with pytest.raises(ss.SlipstreamError, match=message):
         ss.train("CartPole-v1", torso=partial(Faulty, fault=fault), run=tmp_path / "r", **options)
     assert not any("replaced (" in log.read_text() for log in tmp_path.rglob("log.jsonl"))
@@ -419,10 +395,3 @@ def test_the_simulation_refuses_what_cudnn_does(kind, simulated):
     outputs = rnn.eval()(x)[0]
     with pytest.raises(RuntimeError, match="only be called in training mode"):
         outputs.sum().backward()
-
-
-@pytest.mark.exhaustive(keep=1)
-@pytest.mark.parametrize("name", ["FrozenLSTM", "FrozenGRU", "FrozenRNN"])
-def test_a_layer_before_a_frozen_rnn_learns_as_on_the_cpu(name, device):
-    errors = compare_updates("CartPole-v1", PPO | {"net.torso": f"own_networks:{name}"}, device)
-    assert max(errors.values()) < 1e-2, errors

@@ -1,4 +1,4 @@
-"""PPO's minibatches, cut on the device from a batch that is uploaded once."""
+"""PPO's minibatches, cut on the device from data that were prepared on the host, or there."""
 
 from __future__ import annotations
 
@@ -26,10 +26,6 @@ def cut_minibatches(data: dict[str, Array], obs: Tensor | None, device: torch.de
         if name not in (*WHOLE, "starts", "obs")
     }
     gathered["starts"] = torch.from_numpy(data["starts"].take(chosen, 1))
-    if "standard" in data:
-        network = data["obs"][0, chosen, -1].astype(np.int64) if data["standard"].shape[1] > 1 else 0
-        mean, scale = upload(data["standard"][np.nonzero(order >= 0)[0], network], device).unbind(1)
-        gathered["advantage"] = (gathered["advantage"] - mean) * scale
     parts = {name: torch.split(tensor, sizes, 1) for name, tensor in gathered.items()}
     parts["state"] = torch.split(upload(data["state"], device).index_select(0, index), sizes)
     if "obs" in data:
@@ -40,3 +36,12 @@ def cut_minibatches(data: dict[str, Array], obs: Tensor | None, device: torch.de
         batch = {name: tensors[number] for name, tensors in parts.items()}
         batch["obs"] = source.index_select(1, columns) if "obs" in data else stack_frames(source, batch.pop("places"))
         yield batch
+
+
+def select_minibatch(data: dict[str, Tensor], part: Tensor) -> dict[str, Tensor]:
+    """Select the columns in the row `part [1]` of the order. Its padding becomes invalid steps, so shapes are fixed."""
+    order = data["order"].index_select(0, part)
+    columns = order[0].clamp(min=0)
+    batch = {name: tensor.index_select(1, columns) for name, tensor in data.items() if name not in WHOLE}
+    batch["valid"] &= order >= 0
+    return batch | {"state": data["state"].index_select(0, columns)}

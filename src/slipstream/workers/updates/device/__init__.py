@@ -1,1 +1,0 @@
-"""The learner whose weights, optimizer state and target network stay on a GPU."""
