@@ -118,6 +118,7 @@ def parse_settings(run: Run, words: list[str], prog: str) -> tuple[str | None, J
 
 def _explain_unknown_flag(flag: str, run: Run, prog: str) -> ConfigError:
     option = flag.lstrip("-").replace("-", "_")
+    hints.refuse_removed_option(option)
     meant = hints.suggest_options(option, [*hints.list_accepted_options(run), *vars(CommandOptions()), "config"])
     hint = f" Did you mean {' or '.join(map(format_flag, meant))}?" if meant else ""
     hint = hints.explain_foreign_option(option, run) or hint

@@ -62,6 +62,7 @@ def run_from_dict(values: Json, below: Run | None = None) -> Run:
 
 def _explain_unknown_option(name: str, run: Run) -> ConfigError:
     plain = name.replace("-", "_").lower()
+    hints.refuse_removed_option(plain)
     hint = hints.explain_foreign_option(plain, run)
     accepted = [*hints.list_accepted_options(run), "net", "run", "show", "callbacks"]
     if not hint and (meant := hints.suggest_options(plain, [option for option in accepted if option != plain])):

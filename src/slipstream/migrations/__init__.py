@@ -17,14 +17,14 @@ from numpy.typing import NDArray
 
 from slipstream.errors import ConfigError, abbreviate_value
 
-FORMAT = 5
+FORMAT = 6
 """Of all files that are written today.
 
 1: release 0.1, whose config.yaml has no number. 2: release 0.2. 3: release 0.3, with typed `env_kwargs` and the
 environment's description. 4: releases 0.4 to 0.10, which only their keys tell apart. 5: every kind of file has the
-number, and no option selects an earlier release's arithmetic.
+number, and no option selects an earlier release's arithmetic (0.11). 6: no `split.double_buffer`.
 """
-STEPS = {5: "format_5"}  # the package that lifts data to each format, from any earlier one
+STEPS = {5: "format_5", 6: "format_6"}  # the package that lifts data to each format; the first takes any earlier one
 
 Json = dict[str, Any]  # plain data of any shape, which is what a migration works on
 Arrays = dict[str, NDArray[Any]]
@@ -62,7 +62,8 @@ def lift(kind: Kind, stored: Stored, where: str | Path) -> Stored:
         if number < target:
             steps: dict[Kind, Callable[[Stored], None]] = importlib.import_module(f"{__name__}.{package}").STEPS
             try:
-                steps[kind](lifted)
+                if kind in steps:
+                    steps[kind](lifted)
             except (LookupError, TypeError, AttributeError) as error:
                 raise ValueError(f"{where} is not of format {number}: {error!r}") from error
             lifted.values["format"] = target

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shutil
+from contextlib import suppress
 from pathlib import Path
 
 from slipstream.errors import ConfigError
-from slipstream.migrations import FORMAT
+from slipstream.migrations import FORMAT, STEPS
 from slipstream.migrations.yaml_text import find_format
 from slipstream.system.files import replace_path, restrict_tree, sync_directory
 
@@ -45,12 +47,21 @@ def back_up_run(directory: Path) -> None:
         ) from None
 
 
-def find_backup(directory: Path) -> Path | None:
+def find_backup(directory: Path, folder: str = FOLDER) -> Path | None:
     """Find the copy of a run. That of a trial or a member lies within the copy of the whole."""
     directory = directory.absolute()
     homes = [directory, *directory.parents[:MAX_NESTING]]
-    copies = (home / FOLDER / directory.relative_to(home) for home in homes)
+    copies = (home / folder / directory.relative_to(home) for home in homes)
     return next((each for each in copies if each.is_dir()), None)
+
+
+def find_original(directory: Path, segment: int) -> Path:
+    """Find the oldest copy of a run that has this segment, which its release opens; without one, the run itself."""
+    for copy in filter(None, (find_backup(directory, f"before-format-{number}") for number in STEPS)):
+        with suppress(OSError, ValueError):
+            if segment < len(json.loads((copy / "parts.json").read_bytes())):
+                return copy
+    return directory
 
 
 def describe_migration(directory: Path, release: str) -> str:

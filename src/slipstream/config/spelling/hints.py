@@ -9,7 +9,7 @@ from slipstream.config.registry import (
     shorten_name,
 )
 from slipstream.config.run import Run
-from slipstream.errors import nearest
+from slipstream.errors import ConfigError, nearest
 
 # Names of other libraries whose meaning may differ from that of ours; the first option that the run accepts is named.
 OTHER_NAMES = {
@@ -43,6 +43,7 @@ OTHER_NAMES = {
     "evaluate_env_kwargs": ("eval_env",),
     "time_limit": ("max_episode_steps",),
 }
+REMOVED = ("split.double_buffer",)
 
 
 def list_accepted_options(run: Run) -> list[str]:
@@ -64,6 +65,13 @@ def suggest_options(unknown: str, accepted: list[str]) -> list[str]:
     leaves = {name.rpartition(".")[2]: name for name in [*accepted, *siblings]}
     similar = [leaves[name] for name in nearest(leaf, leaves, cutoff=0.75)]
     return translated[:1] or same_leaf or similar or nearest(unknown, siblings or accepted)
+
+
+def refuse_removed_option(unknown: str) -> None:
+    """Raise ConfigError for an option that is gone, also as the flag that turns it off."""
+    group, dot, leaf = unknown.rpartition(".")
+    if (name := group + dot + leaf.removeprefix("no_")) in REMOVED:
+        raise ConfigError(f"{name}: this option is gone; leave it out")
 
 
 def explain_foreign_option(unknown: str, run: Run) -> str:

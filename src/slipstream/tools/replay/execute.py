@@ -22,7 +22,7 @@ from slipstream.config.protection.trust import note_passed_code, require_trust
 from slipstream.config.user_code.source_files import relocate_sources
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError, quote_shell_word
-from slipstream.migrations.backup import find_backup
+from slipstream.migrations.backup import find_original
 from slipstream.policies.environments import announce_steps
 from slipstream.store import checkpoint, recording
 from slipstream.store.recording import Kind
@@ -93,6 +93,7 @@ def replay(
     if first and first.path.name not in resume_points and run_from_dict(first.state["config"]).processes.is_scheduled:
         first = None  # it has neither the rollouts in flight nor the earlier weights that the actors had
     recorded = RecordedRun(directory, parts, objects, entries, first, until_update)
+    _refuse_removed_options(recorded)
     builder = make_builder(options)
     announce_steps(options, objects, "replay", "the actions of training")
     begun, spent = time.perf_counter(), time.process_time()
@@ -118,17 +119,31 @@ def _name_recording_version(recorded: RecordedRun) -> Iterator[None]:
         version = recorded.segments[index]["slipstream"]
         if version == describe_version():
             raise
-        directory = quote_shell_word(recorded.directory)
-        original = quote_shell_word(find_backup(recorded.directory) or recorded.directory)
-        lines = [
-            f"Slipstream {version} has recorded this, and its arithmetic may differ from today's. "
-            f"To repeat it with its own, install that commit and run `slipstream replay {original}`."
-        ]
-        later = [each for each in recorded.segments[index:] if each["slipstream"] == describe_version()]
-        if later and "checkpoint" in later[0]:
-            lines.append(f"`slipstream replay {directory} --from {later[0]['checkpoint']}` replays what has followed.")
-        error.args = (f"{' '.join(lines)}\nHere, {error}",)
+        cause = f"Slipstream {version} has recorded this, and its arithmetic may differ from today's."
+        error.args = (f"{cause} {_advise_on_segment(recorded, index)}\nHere, {error}",)
         raise
+
+
+def _refuse_removed_options(recorded: RecordedRun) -> None:
+    """Raise ConfigError if the replay would pass a segment that was recorded with an option that is gone."""
+    first = recorded.find_segment(recorded.first.state["entries"]) if recorded.first else 0
+    for index, segment in enumerate(recorded.segments[first:], first):
+        if option := segment.get("removed_option"):
+            raise ConfigError(
+                f"{recorded.directory}: Slipstream {segment['slipstream']} has recorded this with {option}, which is "
+                f"gone. {_advise_on_segment(recorded, index)}"
+            )
+
+
+def _advise_on_segment(recorded: RecordedRun, index: int) -> str:
+    """Say how to replay a segment of another version, and what has followed it."""
+    original = quote_shell_word(find_original(recorded.directory, index))
+    advice = f"To repeat it, install that commit and run `slipstream replay {original}`."
+    later = [each for each in recorded.segments[index:] if each["slipstream"] == describe_version()]
+    if later and "checkpoint" in later[0]:
+        directory = quote_shell_word(recorded.directory)
+        advice += f" `slipstream replay {directory} --from {later[0]['checkpoint']}` replays what has followed."
+    return advice
 
 
 def _list_segments(directory: Path) -> list[Json]:
