@@ -155,7 +155,7 @@ class Workers:
             ]
         outbox = self.outboxes[s.worker][0]
         self.store.read(actor.policy.snapshot)
-        rollout = outbox.get_free_rollout()
+        rollout: Rollout = outbox.get_free_rollout()
         act = partial(self._act, actor, rollout)
         _ = poll(actor, act) if poll is not None else act()
         if isinstance(outbox, Inserter):
