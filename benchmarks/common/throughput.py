@@ -109,7 +109,7 @@ def parts(options: tuple[str, ...], game: str = GAME, seconds: float = 4.0) -> d
 
     torch.set_num_threads(1)
     run = complete_run(train_options([game, *options])[0])
-    env = make_environment(run, UserObjects(), run.columns, derive_seeds(run, Role.ENVIRONMENT, 0, 0))
+    env = make_environment(run, UserObjects(), run.copies, derive_seeds(run, Role.ENVIRONMENT, 0, 0))
     policy = PolicyCopy(run, UserObjects(), env, learns=True)
     gradient = policy.gradient
     context = WorkerContext(run, UserObjects(), 0, 0, np.zeros(512), lambda *_, **__: None, Path())

@@ -4,7 +4,6 @@
     python -m benchmarks.learning.atari workers [--only a3c ...]   # eight workers; draws docs/images/pong-workers.png
     python -m benchmarks.learning.atari peer --python PYTHON       # Sample Factory, after PPO with eight workers
     python -m benchmarks.learning.atari speed                      # steps/s with Muon against Adam
-    python -m benchmarks.learning.atari halves                     # steps/s with and without split.double_buffer
     python -m benchmarks.learning.atari unseen                     # both on Breakout and Qbert, after 1 M steps
     python -m benchmarks.learning.atari breakout --release CHECKOUT  # A3C's preset beside another, after 500,000 steps
     python -m benchmarks.learning.atari five                       # the Atari-5 estimate
@@ -136,21 +135,6 @@ def compare_speeds(seeds: list[int]) -> None:
         print(f"| {algorithm} | {' | '.join(cells)} |", flush=True)
 
 
-def compare_buffering(seeds: list[int]) -> None:
-    """Print IMPALA's steps/s with and without `split.double_buffer`, in turns."""
-    print("| actors | one batch | two halves | ratio |\n| --- | --- | --- | --- |")
-    for workers in (1, 2):
-        speeds: dict[str, list[float]] = {"--split.no-double-buffer": [], "--split.double-buffer": []}
-        for seed in seeds:
-            for option, found in speeds.items():
-                arguments = f"{PONG} --algo impala --workers {workers} {option} --seed {seed} --total-steps 16_000"
-                with tempfile.TemporaryDirectory() as place:
-                    found.append(train_once(arguments, Path(place) / "run")["steps_per_second"])
-        ratios = [halves / whole for whole, halves in zip(*speeds.values(), strict=True)]
-        cells = [*(median_and_range(found, ",.0f") for found in speeds.values()), median_and_range(ratios, ".2f")]
-        print(f"| {workers} | {' | '.join(cells)} |", flush=True)
-
-
 def play_unseen_games(runs: Path, algorithms: list[str], steps: int, release: Path) -> None:
     """Print the scores after so many steps."""
     print("| game | algorithm | optimizer | score | steps/s |\n" + "| --- " * 5 + "|")
@@ -190,7 +174,7 @@ def estimate_median(runs: Path, steps: int, games: list[str]) -> None:
 def main() -> None:
     """Train and print a table."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("part", choices=("pong", "workers", "peer", "speed", "halves", "unseen", "breakout", "five"))
+    parser.add_argument("part", choices=("pong", "workers", "peer", "speed", "unseen", "breakout", "five"))
     parser.add_argument("--runs", type=Path, default=Path("runs/atari"))
     parser.add_argument("--seeds", type=int, nargs="+", default=[1, 2, 3], help="of Pong")
     parser.add_argument("--release", type=Path, default=THIS_CHECKOUT, help="another checkout, with its kernels built")
@@ -209,8 +193,6 @@ def main() -> None:
         race_sample_factory(a.runs, a.seeds[0], a.python, a.factor)
     elif a.part == "speed":
         compare_speeds(a.seeds)
-    elif a.part == "halves":
-        compare_buffering(a.seeds)
     elif a.part == "breakout":
         play_beside_release(a.runs, a.steps or 500_000, a.release)
     elif a.part == "unseen":

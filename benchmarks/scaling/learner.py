@@ -133,10 +133,10 @@ def time_rollout(actor: Actor, sink: Any, store: Store) -> float:
     begun = perf_counter()
     store.read(actor.policy.snapshot)
     rollout = sink.get_free_rollout()
-    actor.collect([rollout], store.is_stopped)
+    actor.collect(rollout, store.is_stopped)
     actor.context.count(rollout, actor.policy.snapshot.tick)
     actor.report(rollout, store)
-    actor.screen(actor.collectors[0])
+    actor.screen()
     sink.send(rollout)
     return perf_counter() - begun
 

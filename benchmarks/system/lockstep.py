@@ -57,7 +57,7 @@ class Lockstep:
 
     def collect(self) -> None:
         """Send one rollout to the learner."""
-        self.actor.collect([rollout := self.sink.get_free_rollout()], lambda: False)
+        self.actor.collect(rollout := self.sink.get_free_rollout(), lambda: False)
         self.actor.context.count(rollout, 0)
         self.sink.send(rollout)
 
