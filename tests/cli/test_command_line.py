@@ -295,7 +295,6 @@ PARSED = (
     "net.is-own-recurrent",
     "is-behind-vec-normalize",
     "compile",
-    "split.double-buffer",
     "agent-id",
     "replay.moved",
     "replay.filtered",
@@ -465,3 +464,10 @@ def test_aliases_set_their_options(here: Path, capsys: pytest.CaptureFixture[str
     assert (stored["workers"], stored["copies"], stored["total_steps"]) == (1, 3, 50)
     with pytest.raises(ss.ConfigError, match="num_envs: is another name of copies"):
         ss.train("CartPole-v1", num_envs=2, copies=3)
+
+
+def test_an_option_that_is_gone_is_to_be_left_out(tmp_path: Path) -> None:
+    (file := tmp_path / "mine.yaml").write_text("split: {double_buffer: false}\n")
+    for words in (["--split.double-buffer"], ["--split.no-double-buffer"], ["--config", file]):
+        with pytest.raises(ss.ConfigError, match=r"split\.double_buffer: this option is gone; leave it out"):
+            train_options(["CartPole-v1", *map(str, words)])

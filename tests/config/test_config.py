@@ -112,9 +112,9 @@ def test_all_options_at_once_survive_yaml(tmp_path):
 def test_a_newer_format_is_rejected(tmp_path):
     save_config(run_from_dict({}), tmp_path / "run.yaml")
     text = (tmp_path / "run.yaml").read_text()
-    assert "format: 5" in text
-    (tmp_path / "run.yaml").write_text(text.replace("format: 5", "format: 6"))
-    with pytest.raises(ConfigError, match=r"format 6.* reads up to 5"):
+    assert "format: 6" in text
+    (tmp_path / "run.yaml").write_text(text.replace("format: 6", "format: 7"))
+    with pytest.raises(ConfigError, match=r"format 7.* reads up to 6"):
         load_config(tmp_path / "run.yaml")
 
 

@@ -223,8 +223,7 @@ def test_threads_do_the_same(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("split", [{"double_buffer": True, "threads": 2, "batch": 2, "queue": 2}])
-def test_pixels_with_double_buffering_and_two_threads(split: dict[str, Any], tmp_path: Path) -> None:
+def test_pixels_with_two_threads(tmp_path: Path) -> None:
     pytest.importorskip("ale_py")
     run = train(
         tmp_path / "r",
@@ -235,16 +234,10 @@ def test_pixels_with_double_buffering_and_two_threads(split: dict[str, Any], tmp
         total_steps=600,
         algo={"rollout_steps": 10},
         net={"torso": "a3c"},
-        split=split,
+        split={"threads": 2, "batch": 2, "queue": 2},
     )
     assert run.error is None
     assert 600 <= run.summary["steps"] <= 700
-
-
-def test_impossible_double_buffering_is_rejected(tmp_path: Path) -> None:
-    run = train(tmp_path / "r", algorithm="impala", workers=1, split={"double_buffer": True}, total_steps=100)
-    assert isinstance(run.error, ss.ConfigError)
-    assert "is for Atari's vectorized environment" in str(run.error)
 
 
 @pytest.mark.guarantee

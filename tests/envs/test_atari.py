@@ -267,42 +267,6 @@ def test_sticky_actions_are_those_of_the_id():
     assert not np.array_equal(*obs)
 
 
-# -- sending and receiving -------------------------------------------------------------------------
-
-
-@pytest.mark.heavy
-def test_sending_and_receiving_is_a_step():
-    one, two = rows(max_frames=40), rows(max_frames=40)
-    one.reset()
-    two.reset()
-    rng = np.random.default_rng(0)
-    for _ in range(15):
-        action = rng.integers(6, size=2)
-        two.send(action)
-        a, b = one.step(action), two.recv()
-        for x, y in zip(a[:6], b[:6], strict=True):
-            np.testing.assert_array_equal(x, y)
-    with pytest.raises(RuntimeError, match="no action sent"):
-        two.recv()
-
-
-@pytest.mark.heavy
-def test_an_action_is_sent_once():
-    env = rows()
-    env.reset()
-    env.send(np.zeros(2, np.int64))
-    with pytest.raises(RuntimeError, match="received"):
-        env.send(np.zeros(2, np.int64))
-    assert env.recv().valid.all()
-    env.send(np.zeros(2, np.int64))
-    env.reset()  # gives up the step
-    assert env.step(np.zeros(2, np.int64)).valid.all()
-    env.send(np.array([0, 6]))  # was not begun
-    env.reset()
-    assert env.step(np.zeros(2, np.int64)).valid.all()
-    env.send(np.zeros(2, np.int64))  # closed with a step under way
-
-
 # -- replacing, failures, state --------------------------------------------------------------------
 
 

@@ -328,7 +328,7 @@ def test_the_ratio_by_hand(table):
         m.numbers[:, 8], slot.applied[:] = here, applied
         slot.header[Header.STEPS], slot.header[Header.VERSION], m.numbers[:, 0] = counted, version, 20
         assert limiter.count_allowed_updates() == ahead
-        assert limiter.must_actors_wait() == inserter.full(1) == (ahead > 9)
+        assert limiter.must_actors_wait() == inserter.full() == (ahead > 9)
     slot.header[Header.VERSION] = 0
     assert limiter.must_actors_wait()
     m.numbers[:, 0] = 4  # a resumed run whose memory begins empty: first it must hold `start` again
@@ -347,7 +347,7 @@ def test_the_faster_side_waits(table, faster):
     waits = {"actors": 0, "learner": 0}
     for i in range(600):
         for _ in range(1 if faster == "learner" else 3):
-            if inserters[i % 2].full(1):
+            if inserters[i % 2].full():
                 waits["actors"] += 1
             else:
                 r = t.worlds[i % 2].rollout()

@@ -346,7 +346,6 @@ def test_a_bound_that_cannot_hold_is_rejected():
         ({"algorithm": "impala", "update": "hogwild"}, "has one learner"),
         ({"algorithm": "a3c", "split": {"queue": 3}}, r"split\.queue: 3 is an option of algorithms with a learner"),
         ({"algorithm": "impala", "split": {"queue": 0}}, r"split\.queue: 0 is too small"),
-        ({"algorithm": "impala", "copies": 3, "split": {"double_buffer": True}}, "even number of copies"),
     ],
 )
 def test_invalid_options_are_rejected(options, said):

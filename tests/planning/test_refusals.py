@@ -38,7 +38,7 @@ def test_check_takes_the_arguments_of_train() -> None:
     ("arguments", "text"),
     [
         (DISCRETE | {"net.frozen": ["torso", "pi", "v", "value_torso"]}, "net.frozen: all parameters are frozen"),
-        (DISCRETE | {"algorithm": "impala", "split.double_buffer": True}, "split.double_buffer: is for Atari"),
+        (DISCRETE | {"algorithm": "impala", "split.double_buffer": True}, "split.double_buffer: this option is gone"),
         (CONTINUOUS | {"algorithm": "dqn"}, "algorithm: 'dqn' is value-based"),
         (DISCRETE | {"against": "mcts:10", "verdict": True}, "against: mcts:10 plays games"),
     ],

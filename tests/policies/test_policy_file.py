@@ -109,11 +109,11 @@ def test_every_cut_and_changed_byte_gets_one_line(pole: Path, tmp_path: Path) ->
 def test_a_newer_format_says_to_upgrade(pole: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     contents = policy_file.read(pole)
     with monkeypatch.context() as later:
-        later.setattr(policy_file, "FORMAT", 6)
+        later.setattr(policy_file, "FORMAT", 7)
         contents.write(tmp_path / "p.safetensors")
     done = command("eval", tmp_path / "p.safetensors")
     assert done.code == 2
-    assert "is of format 6, this version reads up to 5; a newer Slipstream opens it" in done.err
+    assert "is of format 7, this version reads up to 6; a newer Slipstream opens it" in done.err
 
 
 @pytest.mark.parametrize(

@@ -53,7 +53,7 @@ WORKED_EXAMPLES = ("custom-algorithms.md", "reproducibility.md", "controllers.md
 WORKED_EXAMPLES += ("yardstick.md",)  # a benchmark trains it, in another environment
 STEPS = 1200
 LATER = {
-    "before-format-5/",
+    "before-format-6/",
     "choice.json",
     "controller.json",
     "demonstrations.npz",

@@ -45,7 +45,7 @@ def test_an_actor_and_a_learner_on_one_core_seldom_hand_over(monkeypatch):
         run.store.row[Counter.PHASE] = Phase.WAIT
         monkeypatch.setattr(run.stores[0].bell, "ring", learn)
         while slot.steps < 6_000:
-            assert not run.sink.full(1)
+            assert not run.sink.full()
             run.collect()
         assert len(turns) < 6_000 / 50
         assert max(turns[:20] + turns[-1:]) <= 8  # a young policy is renewed after each rollout, and no update is left

@@ -27,7 +27,7 @@ from slipstream.planning.completion import complete_run
 from slipstream.store.counters import Counter, Phase
 from slipstream.store.layout import Header, Word
 from slipstream.store.parameters import Segment, Store, initialize
-from slipstream.workers.actor import Actor, ask, mark_oldest_version
+from slipstream.workers.actor import Actor, ask
 from slipstream.workers.inference_server import RequestBatcher, infer, make_desk
 from slipstream.workers.job import Job
 
@@ -98,15 +98,16 @@ def collected(p: Place, actor: int, rollouts: int) -> list[dict[str, Any]]:
     store = p.stores[actor]
     worker = Actor(WorkerContext(p.run, UserObjects(), actor, 0, store.row, silent, p.folder))
     outbox = make_sink(p.run, store, worker.env, worker.policy.network, actor)
-    asking = ask(worker, store) if p.run.split.inference == "server" else []
+    asking = ask(worker, store) if p.run.split.inference == "server" else None
     found = []
     for _ in range(rollouts):
         store.row[Counter.PHASE] = Phase.COLLECT
         store.read(worker.policy.snapshot)
         r = outbox.get_free_rollout()
-        assert worker.collect([r], lambda: False)
+        assert worker.collect(r, lambda: False)
         worker.context.count(r, worker.policy.snapshot.tick)
-        mark_oldest_version(asking, [r])
+        if asking is not None:
+            r.version, asking.oldest = asking.oldest, -1
         found.append({k: np.copy(v) for k, v in vars(r).items() if isinstance(v, np.ndarray | int)})
     store.row[Counter.PHASE] = Phase.WAIT
     return found
@@ -180,9 +181,8 @@ def test_a_rollout_is_as_old_as_the_oldest_weights_that_acted_in_it(tmp_path: An
     """The other actor begins a rollout meanwhile, and so brings the server new weights."""
     with place(tmp_path, asked(wait=0.0)) as p:
         worker = Actor(WorkerContext(p.run, UserObjects(), 0, 0, p.stores[0].row, silent, p.folder))
-        (asking,) = ask(worker, p.stores[0])
+        asking = ask(worker, p.stores[0])
         given = np.ones((3, 2), np.float32), np.zeros((3, 0), np.float32), np.zeros(3, bool)
-        rollout = make_sink(p.run, p.stores[0], worker.env, worker.policy.network, 0).get_free_rollout()
         versions = []
         with serving(p):
             for _ in range(2):
@@ -190,12 +190,11 @@ def test_a_rollout_is_as_old_as_the_oldest_weights_that_acted_in_it(tmp_path: An
                 p.stores[0].read(worker.policy.snapshot)
                 asking(*given)
                 versions.append(asking.box.version)
-        mark_oldest_version([asking], [rollout])
-        assert (versions, rollout.version) == ([1, 2], 1)
+        assert (versions, asking.oldest) == ([1, 2], 1)
+        asking.oldest = -1
         p.publish()
         asking(*given)  # the server has left: by itself, with what it has pulled
-        mark_oldest_version([asking], [rollout])
-        assert rollout.version == 2
+        assert asking.oldest == 2
         assert p.stores[0].row[Counter.ALONE] == 3
 
 

@@ -1,0 +1,234 @@
+format: 5
+env: ALE/Pong-v5
+env_kwargs:
+  size: 8
+  stack: 1
+  max_frames: 400
+algorithm: impala
+update: lock
+compress: none
+workers: 1
+copies: 4
+max_envs: 0
+exclusive: false
+keep_open: null
+waits: null
+step_cost: null
+backend: thread
+cluster: ''
+self_play: mirror
+random_opening: 0
+policies: shared
+teams: ''
+agent_id: false
+seed: 1
+init: ''
+network: ''
+network_kwargs: {}
+forward: ''
+is_behind_vec_normalize: false
+own_torso: ''
+base: ''
+tune: {}
+finds_gains: null
+teacher: null
+cloning_steps: 0
+critic_steps: 0
+relative_noise: 0.0
+total_steps: 200
+time_budget: 0.0
+time_limit: 0
+seed_globals: false
+action_masks: true
+only_mask_method: false
+adapter_omits: []
+divergence_limit: 0.0
+max_rows: 0
+stagger: 0
+autoreset: next_step
+target_return: null
+target_window: 100
+population: 1
+population_every: 0
+evaluate_every: 0
+evaluate_episodes: 10
+evaluate_env_kwargs: {}
+evaluate_time_limit: 0
+evaluate_target: null
+evaluate_patience: 0
+verdict: false
+against: ''
+scenarios: {}
+fixed_task: false
+metrics: {}
+constraints: {}
+robust: {}
+stress: true
+normalize_observations: false
+normalize_epsilon: 0.0
+privileged: null
+error_features: null
+normalize_rewards: true
+unit_invariant: false
+normalize_horizon: 0
+reward_scale: 1.0
+explore: none
+explore_bonus: 0.0
+explore_until: null
+correlated_noise: 0.0
+entropy_floor: 0.0
+record: true
+trace: false
+check_reads: false
+kernels: true
+precision: float32
+compile: null
+device: cpu
+net:
+  torso: mlp
+  centre: true
+  background: true
+  hidden:
+  - 4
+  value_hidden: null
+  tables: []
+  row_hidden:
+  - 32
+  padding: 0.0
+  first_row_action: 0
+  orthogonal: true
+  frozen: []
+  activation: tanh
+  sparse: true
+  relative_goals: false
+  core: none
+  core_size: 256
+  window: 16
+  heads: 4
+  critic: auto
+  log_std: 0.0
+  units: 8
+  ordered: false
+  averages: []
+  lags: 0
+  base: false
+  is_own_recurrent: false
+algo:
+  rollout_steps: 10
+  gamma: 0.99
+  rho_bar: 1.0
+  c_bar: 1.0
+  trace_lambda: 0.95
+  optimizer: adam
+  learning_rate: 0.0004
+  learning_rate_schedule: linear
+  epsilon: 1.0e-05
+  rmsprop_decay: 0.99
+  entropy: 0.002
+  entropy_schedule: linear
+  schedule_steps: 0
+  value_coefficient: 0.5
+  max_gradient_norm: 0.5
+  hindsight: 0
+rule:
+  quorum: 1
+  max_staleness: null
+  stale: accept
+  pipeline: 0
+  neighbours: random
+  every: 1
+  staleness_scaling: false
+  delay_compensation: none
+  delay_lambda: 0.04
+  delay_momentum: 0.95
+split:
+  schedule: null
+  queue: 1
+  batch: 2
+  max_lag: 64
+  threads: 1
+  shards: 1
+  double_buffer: true
+  inference: local
+  inference_batch: 0
+  inference_wait: 0.001
+replay:
+  kind: prioritized
+  capacity: 100000
+  place: ''
+  batch: 64
+  sequence: 16
+  burn_in: 4
+  start: 1000
+  samples_per_insert: 8.0
+  updates_per_step: 0.0
+  throttle: true
+  alpha: 0.6
+  beta: 0.4
+  hindsight: none
+  relabelled: 0.8
+  moved: false
+  filtered: false
+  demonstrations: ''
+  demonstrated: 0.25
+  learners: 1
+  save_mib: 1024
+pool:
+  every: 0
+  share: 0.5
+  weighting: hard
+  anchors:
+  - random
+  epsilon: 0.05
+hierarchy:
+  every: 0
+  reach: 1.0
+  lower: ''
+  frozen: false
+residual:
+  form: output
+  noise: 0.0
+  limit: 0.0
+  last_action: null
+  span: 1.0
+  units: []
+  table: ''
+  first_row_action: 0
+  unseen: []
+  lags: 0
+  allowed: 0.0
+  parameters: []
+  values: []
+  races_gains: false
+limits:
+  max_restarts: 5
+  max_env_failures: 20
+  max_nonfinite: 20
+  hang_seconds: 120.0
+  lock_seconds: 5.0
+  max_seconds: 0.0
+  stop_seconds: 6.0
+watch:
+  every: 1.0
+  tensorboard: false
+  wandb: ''
+  mlflow: ''
+  histograms_every: 30.0
+  checkpoint_every: 60.0
+  keep_checkpoints: 3
+  video_every: 0
+  max_staleness: 0.0
+measured:
+  keep_workers: false
+  vector_size: 0
+  has_one_seed: false
+  one_per_process: false
+  processes_per_worker: 1
+  plant_scales: null
+  walks_data: null
+  controller_means: []
+  test_scenarios: 0
+  observation_offset: []
+  observation_scale: []
+  observation_errors: []
+  explore_ranges: []
