@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import importlib
 import io
+import sys
 from collections.abc import Callable
-from types import CodeType
+from types import CodeType, ModuleType
 
 import cloudpickle
 
@@ -17,6 +19,8 @@ class CodePickler(cloudpickle.Pickler):  # type: ignore[misc]
         if isinstance(value, CodeType):
             make, arguments = cloudpickle.Pickler.dispatch_table[CodeType](value)
             return _restore_code, (make, arguments, value.co_filename)
+        if isinstance(value, ModuleType) and type(value) is not ModuleType and sys.modules.get(value.__name__) is value:
+            return importlib.import_module, (value.__name__,)  # cloudpickle knows no subclass, as torch.backends.cudnn
         return super().reducer_override(value)
 
 

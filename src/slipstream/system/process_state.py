@@ -3,7 +3,7 @@
 They are those that `multiprocessing` gives a spawned child, and those that such a child gets by executing the script's
 top level again. The environment variables and the working directory come with the start of a process.
 
-This file imports the standard library alone, and no setting imports its library unless it differs from the default.
+This file needs the standard library alone, and no setting imports its library unless it differs from the default.
 """
 
 from __future__ import annotations
@@ -17,6 +17,8 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any, NamedTuple, SupportsIndex
+
+from slipstream.system.torch_settings import apply_torch_settings, read_torch_settings
 
 VARIABLE = "SLIPSTREAM_PROCESS_STATE"  # brings the state to a `slipstream` command that the user's program starts
 DECIMAL_FIELDS = ("prec", "rounding", "Emin", "Emax", "clamp")
@@ -127,6 +129,7 @@ SETTINGS = {
     ),
     "locale": Setting("locale", _read_locale, _write_locale),
     "decimal": Setting("decimal", _read_decimal_context, _write_decimal_context),
+    "torch": Setting("sys", lambda _: read_torch_settings() or None, apply_torch_settings),
     "torch_dtype": Setting("torch", _read_torch_dtype, _write_torch_dtype),
     "jax_x64": Setting("jax", lambda jax: jax.config.jax_enable_x64 or None, _write_jax_precision),
 }
@@ -146,6 +149,8 @@ def capture_process_state(*, is_local: bool = True) -> ProcessState:
 
 def apply_process_state(state: ProcessState) -> None:
     """Give this process these settings, before it imports the user's code."""
+    if "torch" not in state:  # a process of a cluster may have served another script
+        apply_torch_settings({})
     for name, value in state.items():
         SETTINGS[name].write(value)
 
