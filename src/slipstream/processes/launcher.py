@@ -25,7 +25,9 @@ import subprocess
 import sys
 import threading
 import time
+from collections.abc import Mapping
 from contextlib import suppress
+from contextvars import ContextVar
 from typing import Any
 
 from slipstream import plugins
@@ -41,6 +43,8 @@ from slipstream.system.resources import list_allowed_cores, list_limits
 
 NEEDS_TORCH = signals.INTERRUPT
 IDLE_SECONDS = 300.0  # after which a launcher without a run ends
+# Further environment variables of the processes that the calling thread starts.
+WORKER_VARIABLES: ContextVar[Mapping[str, str]] = ContextVar("worker_variables")
 
 
 class Launcher:
@@ -210,8 +214,9 @@ call_after_fork(_kept.clear)  # they are the parent's
 def get_inherited_state() -> dict[str, Any]:
     """Return the state that a child inherits. It includes the thread, with which the kernel ends the child."""
     path = os.pathsep.join(p for p in sys.path if p)
+    own = {**os.environ, **WORKER_VARIABLES.get({})}
     context: dict[str, Any] = {
-        "environ": {**PATIENT, **list_jax_defaults(), **os.environ, **SINGLE_THREADED, "PYTHONPATH": path},
+        "environ": {**PATIENT, **list_jax_defaults(), **own, **SINGLE_THREADED, "PYTHONPATH": path},
         "thread": threading.get_ident(),
     }
     with suppress(OSError):  # a directory that is gone

@@ -6,7 +6,7 @@ import operator
 import threading
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from dataclasses import replace
 from typing import Self, TypeVar
 
@@ -16,6 +16,7 @@ from slipstream.system.process_state import make_thread_initializer
 from slipstream.training.session.result import Result, StopCause
 from slipstream.training.session.stop_signals import catch_stop_signals
 from slipstream.training.trials import fresh_process, on_cluster
+from slipstream.training.trials.cards import Cards
 from slipstream.training.trials.trial import Trial
 from slipstream.watch.warnings import LoggedWarning, Warnings
 
@@ -37,6 +38,7 @@ class TrialRunner:
         self.jobs, self.warn, self.save = jobs, warn, save
         self.stopping = threading.Event()
         self.warned: set[str] = set()
+        self.cards = Cards()
 
     def __enter__(self) -> Self:
         self.stopping.clear()
@@ -98,7 +100,10 @@ class TrialRunner:
             Warnings(trial.directory / "log.jsonl", self.warned),
         )
         try:
-            return on_cluster.train_on_node(stoppable, gpus) if cluster else stoppable.train_here()
+            if cluster:
+                return on_cluster.train_on_node(stoppable, gpus)
+            with self.cards.lend_card(trial.run) if self.jobs > 1 else nullcontext():
+                return stoppable.train_here()
         finally:
             if trial.show == "none":
                 for warning in logged.poll():
