@@ -48,6 +48,9 @@ from slipstream.nets.kernels.library import Library
 from slipstream.planning.learner_kind import find_learner
 from slipstream.planning.unused_options import Built, list_unused_options
 from slipstream.store.layout import Layout
+from slipstream.system.forked_call import call_in_fork
+
+DEVICE_CHECK_SECONDS = 30.0
 
 
 def plan_store(
@@ -58,9 +61,7 @@ def plan_store(
     `directory` is the run's, where it keeps its demonstrations.
     """
     if run.device != "cpu":
-        from slipstream.nets import device
-
-        device.check_device(run.device)
+        _check_device(run.device)
     with closing(make_environment(run, objects, 1, derive_seeds(run, Role.EVALUATION, 0), training=True)) as env:
         _check_turns(run, env)
         if run.group_size > 1:
@@ -89,6 +90,18 @@ def plan_store(
         if run.init and is_new:
             _adapt_source_statistics(run, setup, flat, parts)
         return replace(layout, forgetting=forgetting), flat.weights, parts
+
+
+def _check_device(name: str) -> None:
+    """A fork takes its CUDA context along, whereas this process may live on as an actor, or be the user's."""
+    from slipstream.nets.device import check_device
+
+    def check_and_confirm() -> bytes:
+        check_device(name)
+        return b"works"
+
+    if not call_in_fork(check_and_confirm, DEVICE_CHECK_SECONDS):
+        check_device(name)  # it raises the reason
 
 
 def _check_turns(run: Run, env: Environment) -> None:

@@ -38,6 +38,7 @@ from slipstream.evaluation.finished.layout import (
     get_step_limit,
     lay_out_test,
 )
+from slipstream.evaluation.finished.on_device import act_on_device
 from slipstream.evaluation.play.progress import Progress
 from slipstream.evaluation.play.scheduler import PlayedEpisodes, Quota, Scheduler
 from slipstream.evaluation.play.shared_draws import (
@@ -314,7 +315,10 @@ class FreshEpisodes(Driver):
     def _play(
         self, scheduler: Scheduler, quotas: Mapping[str, Quota], known: Mapping[str, Sequence[PlayedEpisode]]
     ) -> PlayedEpisodes:
-        played = scheduler.play(quotas, known, partial(self.limits.progress.note_episodes, self.phase.title))
+        length = self.test_costs.episode_steps
+        steps = {name: length * (quota.episodes - len(known.get(name, ()))) for name, quota in quotas.items()}
+        with act_on_device(self.finished, scheduler, quotas, steps) as served:
+            played = scheduler.play(served, known, partial(self.limits.progress.note_episodes, self.phase.title))
         self.planned = max(quota.episodes for quota in quotas.values()) if played.is_stopped else 0
         return played
 
