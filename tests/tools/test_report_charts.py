@@ -65,6 +65,7 @@ BY_TIME = {
     "CPU": ("cores kept busy", "cores_busy"),
     "GPU": ("share of time", "gpu_busy_share"),
     "Memory": ("MiB", "memory_mib"),
+    "GPU memory": ("MiB", "gpu_memory_mib", "gpu0_memory_mib", "gpu1_memory_mib"),
 }
 OF_GAMES = {
     "Score in matches": ("share of points", "match_score_mcts:20", "match_score_random"),

@@ -16,7 +16,8 @@ from helpers import open_store
 from slipstream.store.counters import Counter
 from slipstream.store.layout import Layout
 from slipstream.watch.metrics import Meter
-from slipstream.watch.usage import Gpus, ResourceUsage
+from slipstream.watch.tensorboard import select_scalars
+from slipstream.watch.usage import ResourceUsage
 
 
 def test_each_process_is_told_apart(tmp_path: Path) -> None:
@@ -54,13 +55,17 @@ def test_each_process_is_told_apart(tmp_path: Path) -> None:
     assert found["disk_written_per_second"] >= 0
 
 
+class NvmlError(Exception):
+    pass
+
+
 def nvml(**calls: Any) -> Any:
     """A stand-in for the driver's library with two GPUs, as there is none here."""
     there = {
         "nvmlInit": lambda: None,
         "nvmlDeviceGetCount": lambda: 2,
         "nvmlDeviceGetHandleByIndex": lambda i: i,
-        "nvmlDeviceGetUtilizationRates": lambda i: SimpleNamespace(gpu=(10, 70)[i]),
+        "NVMLError": NvmlError,
         "nvmlDeviceGetMemoryInfo": lambda i: SimpleNamespace(used=(i + 1) << 30),
     }
     return SimpleNamespace(**{**there, **calls})
@@ -69,17 +74,29 @@ def nvml(**calls: Any) -> Any:
 def test_gpus_are_there_or_not(monkeypatch: pytest.MonkeyPatch) -> None:
     """No package, no driver, or a value that a GPU does not tell: no figure, and no error."""
 
-    def refuse(*_: Any) -> None:
-        raise RuntimeError("not supported")
+    def refuse(index: int = 0) -> int:
+        if index == 0:
+            raise NvmlError("not supported")
+        return index
 
-    def seen(library: Any) -> dict[str, float]:
+    def seen(library: Any, device: str = "cuda:1") -> dict[str, float]:
         monkeypatch.setitem(sys.modules, "pynvml", library)
-        return Gpus().poll()
+        return {name: value for name, value in ResourceUsage(device=device).poll({}).items() if "gpu" in name}
 
-    assert seen(nvml()) == {"gpu_busy_share": 0.7, "gpu_memory_mib": 3072.0}
-    assert seen(nvml(nvmlDeviceGetUtilizationRates=refuse)) == {"gpu_memory_mib": 3072.0}
+    assert seen(nvml()) == {"gpu0_memory_mib": 1024.0, "gpu1_memory_mib": 2048.0}
+    assert seen(nvml(nvmlDeviceGetHandleByIndex=refuse)) == {"gpu1_memory_mib": 2048.0}
     assert seen(nvml(nvmlInit=refuse)) == {}
     assert seen(None) == {}  # what an import that fails looks like
+    assert seen(nvml(), "cpu") == seen(nvml(), "mps") == {}
+    with pytest.raises(AttributeError):  # a fault of ours is not hidden
+        seen(nvml(nvmlDeviceGetMemoryInfo=lambda i: None))
+
+
+def test_tensorboard_has_the_memory_of_each_card() -> None:
+    assert select_scalars({"gpu11_memory_mib": 5, "gpu_memory_mib": 2}) == {
+        "machine/gpu11_memory_mib": 5,
+        "machine/gpu_memory_mib": 2,
+    }
 
 
 def test_returns_and_losses_of_each_worker(tmp_path: Path) -> None:

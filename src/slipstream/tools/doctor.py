@@ -54,7 +54,7 @@ def examine() -> list[Json]:
         ("mlflow", "mlflow", "metrics in MLflow (--watch.mlflow)"),
         ("notebook", "pandas", "a run's metrics as a data frame, and its curves (ss.start)"),
         ("search", "optuna", "slipstream search"),
-        ("gpu", "pynvml", "use of GPUs among a run's metrics"),
+        ("gpu", "pynvml", "the memory of each GPU among a run's metrics"),
     ):
         here = is_installed(package)
         text = f"{what}" if here else f"would add {what}: pip install 'slipstream-rl[{extra}]'"

@@ -19,6 +19,7 @@ from numpy.typing import NDArray
 from slipstream.config.values import Json
 from slipstream.rollout import Array
 from slipstream.watch.append import Appender
+from slipstream.watch.usage import CARD_MEMORY
 
 TAGS = {
     "return_interval": "episode/return",
@@ -97,6 +98,7 @@ def select_scalars(metrics: Json) -> dict[str, float]:
     """Return the finite scalars among the metrics, by their TensorBoard tags."""
     values = {tag: metrics[name] for name, tag in {**TAGS, **SOME_TAGS}.items() if name in metrics}
     values |= {f"loss/{name}": metrics[name] for name in metrics.get("terms", ()) if name not in TAGS}
+    values |= {f"machine/{name}": metrics[name] for name in metrics if CARD_MEMORY.fullmatch(name)}
     for name, tag in OF_WORKERS.items():
         values |= {tag.format(w): v for w, v in enumerate(metrics.get(name, ())) if v is not None}
     for prefix, tag in EACH.items():

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import os
+import re
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from typing import Any
 
 import psutil
 
@@ -15,6 +15,7 @@ from slipstream.config.values import Json
 from slipstream.system.resources import measure_pss_mib, measure_work
 
 MIB = 2**20
+CARD_MEMORY = re.compile(r"gpu(\d+)_memory_mib")  # the metric of each card
 PEAK_SECONDS = 0.02  # between two looks at the resident sizes
 PEAK_CHANGE = 0.03  # of their sum, after which the PSS is measured again
 PAUSE_FACTOR = 50  # times the cost of a look that has found no new peak
@@ -37,7 +38,7 @@ def _measure_rss_mib(pids: Iterable[int]) -> float | None:
 class ResourceUsage:
     """The resource usage of a run's processes: parent, launcher, workers, and learner or servers."""
 
-    def __init__(self, actors: int = 0, hubs: tuple[str, ...] = ()) -> None:
+    def __init__(self, actors: int = 0, hubs: tuple[str, ...] = (), device: str = "cpu") -> None:
         """`actors` is the number of workers, and `hubs` names the kinds of the later processes, such as "learner"."""
         self.actors = actors
         self.hubs = dict(enumerate(hubs, actors))
@@ -45,7 +46,7 @@ class ResourceUsage:
         self.groups: dict[str, float] = {}  # MiB of each group of processes
         self.files = 0.0  # MiB of them in mapped files
         self.last: tuple[float, dict[int, tuple[float, int, int]]] | None = None
-        self.gpus = Gpus()
+        self.gpus = Gpus() if device.startswith("cuda") else None
 
     def measure_memory(self, pids: Pids) -> float | None:
         """PSS of this process and `pids` now; keeps the peak, and the fraction of each group."""
@@ -108,27 +109,28 @@ class ResourceUsage:
             for seat in self.hubs.keys() & of_seats.keys():
                 name = f"{self.hubs[seat]}_cores"  # of all learners together
                 out[name] = out.get(name, 0.0) + of_seats[seat]
-        return out | self.gpus.poll()
+        return out if self.gpus is None else out | self.gpus.poll()
 
 
 class Gpus:
-    """The machine's NVIDIA GPUs, through NVML: without the package, its driver or a GPU there are no figures."""
+    """The machine's NVIDIA cards, through NVML: without the package, its driver or a card there are no figures."""
 
     def __init__(self) -> None:
-        self.handles: list[Any] = []
-        with suppress(Exception):  # it raises errors of its own, which are not there where the package is not
+        self.count = 0
+        try:
             import pynvml
-
-            self.nvml = pynvml
+        except ImportError:
+            return
+        self.nvml = pynvml
+        with suppress(pynvml.NVMLError):
             pynvml.nvmlInit()
-            self.handles = [pynvml.nvmlDeviceGetHandleByIndex(i) for i in range(pynvml.nvmlDeviceGetCount())]
+            self.count = pynvml.nvmlDeviceGetCount()
 
     def poll(self) -> dict[str, float]:
-        """Fraction of the time that the busiest GPU was at work, and memory used on all, also by others."""
+        """Return the memory that is used on each card, also by others. They are numbered as by `nvidia-smi`."""
         out: dict[str, float] = {}
-        if self.handles:
-            with suppress(Exception):
-                out["gpu_busy_share"] = max(self.nvml.nvmlDeviceGetUtilizationRates(h).gpu for h in self.handles) / 100
-            with suppress(Exception):
-                out["gpu_memory_mib"] = sum(self.nvml.nvmlDeviceGetMemoryInfo(h).used for h in self.handles) / MIB
+        for index in range(self.count):
+            with suppress(self.nvml.NVMLError):
+                handle = self.nvml.nvmlDeviceGetHandleByIndex(index)
+                out[f"gpu{index}_memory_mib"] = self.nvml.nvmlDeviceGetMemoryInfo(handle).used / MIB
         return out

@@ -18,6 +18,7 @@ from slipstream.watch.budget import WHAT, budget
 from slipstream.watch.episode_metrics import PREFIX
 from slipstream.watch.iqm import bootstrap_iqm, compute_iqm
 from slipstream.watch.reader import Metrics
+from slipstream.watch.usage import CARD_MEMORY
 
 Array = NDArray[np.float64]
 Groups = dict[str, list[RunFiles]]
@@ -127,7 +128,7 @@ ASYNCHRONY = (
 MACHINE = (
     Lines("speed", "Speed", "environment steps a second", {"steps_per_second": "steps a second"}, "elapsed"),
     Lines("cores", "CPU", "cores kept busy", {"cores_busy": "cores"}, "elapsed"),
-    Lines("gpu", "GPU", "share of time", {"gpu_busy_share": "the busiest"}, "elapsed"),
+    Lines("gpu", "GPU", "share of time", {"gpu_busy_share": "at work for this run"}, "elapsed"),
     Lines("memory", "Memory", "MiB", {"memory_mib": "all processes"}, "elapsed"),
 )
 
@@ -142,6 +143,14 @@ def list_run_specific_charts(runs: Sequence[RunFiles]) -> tuple[list[Lines], lis
     return losses, [
         Lines(f"info-{i}", f"Mean {c[5:].replace('_', ' ')}", "", {c: c[5:]}, about=about) for i, c in enumerate(said)
     ]
+
+
+def describe_gpu_memory(runs: Sequence[RunFiles]) -> Lines:
+    """Describe the chart of the run's own memory on its GPU, and of all that is used on each card."""
+    columns = sorted(column for run in runs for column in run.metrics.columns)
+    cards = filter(None, map(CARD_MEMORY.fullmatch, columns))
+    labels = {"gpu_memory_mib": "this run"} | {card[0]: f"all on card {card[1]}" for card in cards}
+    return Lines("gpu-memory", "GPU memory", "MiB", labels, "elapsed")
 
 
 def list_metric_charts(runs: Sequence[RunFiles]) -> list[Lines]:

@@ -163,7 +163,7 @@ def render_content(runs: list[RunFiles], above: str = "") -> Content:
     add_chart_section(
         "machine",
         "Machine",
-        [*make_line_charts(charts.MACHINE), charts.make_worker_chart(by_group)],
+        [*make_line_charts([*charts.MACHINE, charts.describe_gpu_memory(runs)]), charts.make_worker_chart(by_group)],
         _render_gpu_figures(runs),
     )
     add("configuration", "Configuration", render_part("options", _render_options(by_group)))

@@ -24,7 +24,7 @@ class Reporting:
     def __init__(self, context: Context) -> None:
         run, loaded = context.run, context.loaded
         self.context = context
-        self.usage = ResourceUsage(run.worker_count, run.processes.hub_kinds)
+        self.usage = ResourceUsage(run.worker_count, run.processes.hub_kinds, run.device)
         self.health = Health(run, context.parts.actions)
         first = loaded.state["steps"] + 1 if loaded is not None else None
         self.writer = Writer(context.directory, run.watch, context.parts.pieces, first, context.log)
