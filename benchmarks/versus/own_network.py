@@ -153,24 +153,24 @@ def make_pong() -> gym.Env[Any, Any]:
     return gym.wrappers.FrameStackObservation(gym.wrappers.AtariPreprocessing(gym.make(PONG)), 4)
 
 
-def measure_textbook(seconds: float) -> float:
+def measure_textbook(seconds: float, device: str = "cpu") -> float:
     """Run eight threads, each with an environment and a local network, that update a shared one under a lock."""
     torch.set_num_threads(1)
-    shared = ActorCritic((4, 84, 84), 6)
+    shared = ActorCritic((4, 84, 84), 6).to(device)
     optimizer = torch.optim.RMSprop(shared.parameters(), 1e-4)
     lock = threading.Lock()
     marks: list[tuple[float, int]] = []
 
     def work(env: gym.Env[Any, Any]) -> None:
-        local = ActorCritic((4, 84, 84), 6)
+        local = ActorCritic((4, 84, 84), 6).to(device)
         obs, _ = env.reset()
-        hx = cx = torch.zeros(1, 256)
+        hx = cx = torch.zeros(1, 256, device=device)
         while not marks or time.perf_counter() < marks[0][0] + seconds:
             with lock:
                 local.load_state_dict(shared.state_dict())
             steps = []
             for _ in range(ROLLOUT_STEPS):
-                logits, value, hx, cx = local(torch.from_numpy(np.asarray(obs))[None], hx, cx)
+                logits, value, hx, cx = local(torch.from_numpy(np.asarray(obs))[None].to(device), hx, cx)
                 policy = torch.distributions.Categorical(logits=logits)
                 action = policy.sample()
                 obs, reward, terminated, truncated, _ = env.step(int(action))
@@ -178,8 +178,8 @@ def measure_textbook(seconds: float) -> float:
                 if terminated or truncated:
                     obs, _ = env.reset()
             hx, cx = hx.detach(), cx.detach()
-            target = local(torch.from_numpy(np.asarray(obs))[None], hx, cx)[1][0].detach()
-            loss = torch.zeros(1)
+            target = local(torch.from_numpy(np.asarray(obs))[None].to(device), hx, cx)[1][0].detach()
+            loss = torch.zeros(1, device=device)
             for log_prob, entropy, value, reward in reversed(steps):
                 target = reward + GAMMA * target
                 loss = loss - log_prob * (target - value).detach() - 0.01 * entropy + 0.25 * (target - value) ** 2
