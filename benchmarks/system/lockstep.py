@@ -127,7 +127,7 @@ class Lockstep(ExitStack):
         state = {"weights": slot.weights, **slot.optimizer}
         values = {name: array - (initial if name in ("weights", "target") else 0) for name, array in state.items()}
         values |= {counter.name: row[counter] for counter in (Counter.LOSS, Counter.GRADIENT_NORM, Counter.UPDATES)}
-        return values | {"moments": slot.moments.copy(), "steps": slot.steps}
+        return values | {"moments": slot.moments.copy(), "steps": self.store.progress()[1]}
 
 
 def compare_updates(env: object, options: Mapping[str, object], device: str, updates: int = 8) -> dict[str, float]:

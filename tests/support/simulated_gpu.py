@@ -90,7 +90,7 @@ class Stream:
     def __init__(self, gpu, priority=None):
         """One with a `priority` is a thread's own, and not one for uploads."""
         self.gpu, self.uploads, self.downloads = gpu, [], []
-        self.is_lane = priority is not None
+        self.is_lane, self.waits = priority is not None, 0
 
     def wait_stream(self, other):
         while other.uploads:
@@ -98,6 +98,7 @@ class Stream:
 
     def synchronize(self):
         self.gpu.count_wait()
+        self.waits += 1
         self.finish(len(self.downloads))
 
     def finish(self, count):
@@ -118,9 +119,10 @@ class Event:
 
     def record(self, stream):
         self.stream, self.pending, self.time = stream, list(stream.downloads), time.perf_counter()
+        self.waits = stream.waits
 
     def query(self):
-        self.queries += 1
+        self.queries += 1 + (self.stream.waits > self.waits)
         if self.queries > 1:
             self.finish()
         return self.queries > 1
@@ -231,7 +233,9 @@ class SimulatedGpu(TorchFunctionMode):
             patch(torch.cuda, "set_rng_state", lambda state, device: torch.set_rng_state(state))
             patch(torch.cuda, "get_sync_debug_mode", lambda: self.local.sync_mode)
             patch(torch.cuda, "set_sync_debug_mode", partial(setattr, self.local, "sync_mode"))
-            runtime = SimpleNamespace(cudaHostRegister=self.register, cudaHostUnregister=self.registered.pop)
+            runtime = SimpleNamespace(
+                cudaHostRegister=self.register, cudaHostUnregister=lambda address: self.registered.pop(address, 0)
+            )
             patch(torch.cuda, "cudart", lambda: runtime)
             patch(torch.cuda, "current_stream", lambda device=None: self.local.streams[-1])
             patch(torch.cuda, "stream", self.use_stream)

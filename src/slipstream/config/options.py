@@ -403,11 +403,14 @@ class Split:
     """Number of parts of a minibatch, whose gradients the learner computes on as many cores."""
     inference: Literal["auto", "local", "server"] = option(
         "auto",
-        needs=(
-            HAS_LEARNER,
-            NO_ROUNDS,
-            ONE_MACHINE,
-            excludes("run.adds_ucb_to_q_values", "is incompatible with explore: ucb: it returns only the Q-values"),
+        needs=tuple(
+            replace(condition, only_for=("server",))
+            for condition in (
+                HAS_LEARNER,
+                NO_ROUNDS,
+                ONE_MACHINE,
+                excludes("run.adds_ucb_to_q_values", "is incompatible with explore: ucb: it returns only the Q-values"),
+            )
         ),
     )
     """Where actors' forward passes run: local, in each actor; or server, batched in the learner's process on `device`.

@@ -188,6 +188,7 @@ class InferenceClient(NumpyNetwork):
                 self.store.bell.wait()
             self.store.fence()
             if fields[Field.VERSION] != ASKS_AGAIN:
+                self.store.row[Counter.BYTES_DOWN] += arrays["answer"].nbytes
                 return
             self.needs_context = True
 

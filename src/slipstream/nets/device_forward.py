@@ -18,7 +18,4 @@ def make_exact_forward(name: str, network: Network) -> Forward:
     if HAS_PRECISIONS:  # else cuDNN would inherit the script's general choice
         torch.backends.fp32_precision = "ieee"  # type: ignore[attr-defined]
         torch.backends.cudnn.fp32_precision = "ieee"
-    device.select_device(name)
-    twin = device.DeviceCopy(network, device.find_device(name))
-    twin.upload_weights()
-    return make_torch_forward(twin.network)[0]
+    return make_torch_forward(device.DeviceCopy(network, device.select_device(name)).network)[0]

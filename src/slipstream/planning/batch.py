@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from slipstream.config.facts import Facts
+from slipstream.config.options import Split
 from slipstream.config.registry import find_algorithm, find_rule, get_defaults_name
 from slipstream.config.run import Run
 from slipstream.errors import ConfigError
@@ -266,6 +267,8 @@ class BatchPlan:
             )
         if split.schedule is None:
             return run
+        if "split.max_lag" not in self.given:  # a preset's is for the queue that the schedule replaces
+            split = replace(split, max_lag=Split.max_lag)
         return replace(run, split=split, update=run.update if "update" in self.given else "lock")
 
     def _resize_rollouts(self, run: Run, steps: float) -> Run:

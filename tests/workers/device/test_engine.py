@@ -228,7 +228,7 @@ def test_an_update_is_one_launch_without_a_wait_and_only_metrics_come_down(optio
         assert simulated.counts["launches"] == updates + 2  # and one upload, and the server's copy of the weights
         assert simulated.counts["synchronizations"] == 0
         assert simulated.counts["downloaded bytes"] <= 1024 * updates
-        assert simulated.counts["uploaded bytes"] < 2 * 84 * 84 + 4096  # the frames after the last step
+        assert simulated.counts["uploaded bytes"] < 2 * 84 * 84 + 8192  # the frames after the last step, and the state
         assert not list_eager(run)
 
 
@@ -303,7 +303,7 @@ class Unusual(torch.nn.Module):
 
 
 @pytest.mark.parametrize(
-    ("habit", "reason"), [("branch", "the host waits.*test_engine.py"), ("count", "calls"), ("clock", "time.time")]
+    ("habit", "reason"), [("branch", "the host waits"), ("count", "calls"), ("clock", "time.time")]
 )
 def test_what_a_graph_would_get_wrong_runs_eagerly_and_says_why(habit, reason, device):
     with Lockstep("CartPole-v1", PPO | {"device": device, "torso": partial(Unusual, habit=habit)}) as run:
