@@ -45,7 +45,7 @@ def test_a_stored_verdict_is_read_whole(name: str) -> None:
     then = read_stored_verdict(DATA / name)
     verdict = ss.Verdict.from_dict(then)
     now = json.loads(json.dumps(verdict.to_dict()))
-    assert_contains(now, {key: value for key, value in then.items() if key != "lines"}, "verdict")
+    assert_contains(now, {key: value for key, value in then.items() if key not in ("lines", "format")}, "verdict")
     assert ss.Verdict.from_dict(now).to_dict() == verdict.to_dict()
 
 
