@@ -79,7 +79,8 @@ def run_as_cudnn(function, inputs, *arguments):
     inputs = inputs.view_as(inputs)  # the hook is to see only the gradient through this RNN
     if inputs.requires_grad and torch.is_grad_enabled():
         inputs.register_hook(watch_gradient)
-    results = function(inputs, *arguments)
+    with torch.backends.mkldnn.flags(enabled=False):  # its workspace holds addresses, which a replay would copy
+        results = function(inputs, *arguments)
     for result in results:
         if result.requires_grad and not is_training:
             result.register_hook(refuse_gradient)

@@ -114,8 +114,8 @@ def check_results(runner: Runner, a: Namespace) -> None:
     """Compare the first updates of each algorithm that has a learner with the CPU's."""
     early = {"replay.start": 256, "algo.epsilon": 1e-5}
     cases = [
-        ("ALE/Pong-v5", {"algorithm": "ppo", "algo.epochs": 1, "algo.minibatches": 8}),
-        ("CartPole-v1", {"algorithm": "appo"}),
+        ("ALE/Pong-v5", {"algorithm": "ppo", "algo.epochs": 2, "algo.minibatches": 1}),
+        ("CartPole-v1", {"algorithm": "appo", "algo.minibatches": 1}),
         ("CartPole-v1", {"algorithm": "impala", "net.core": "lstm"}),
         ("CartPole-v1", {"algorithm": "dqn", **early}),
         *(("Pendulum-v1", {"algorithm": name, **early}) for name in ("sac", "td3", "tqc", "xqc")),

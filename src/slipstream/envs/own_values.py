@@ -95,9 +95,10 @@ class OwnValues:
         if self.batch is not None:
             self.batch.list_copies()[row].next_action = action
         elif self.native is not None:
-            assert isinstance(self.native.next_actions, dict)
-            self.native.next_actions.pop(row, None)
-            self.native.next_actions |= {} if action is None else {row: action}
+            chosen = self.native.next_actions  # an array where a controller has answered for the whole batch
+            actions = self.native.next_actions = chosen if isinstance(chosen, dict) else dict(enumerate(chosen))
+            actions.pop(row, None)
+            actions |= {} if action is None else {row: action}
 
 
 def _decode_observation(encoder: Observations, encoded: Array) -> object:

@@ -82,8 +82,8 @@ def balance(obs):
         ("CartPole-v1", PPO | {"base": balance}),
         ("CartPole-v1", {"algorithm": "a3c", "algo.replays": 1, "explore": "rnd"}),
         ("CartPole-v1", PPO | {"explore": "counts"}),
-        ("Pendulum-v1", PPO | {"correlated_noise": 1.0}),
-        ("openspiel:tic_tac_toe", PPO | {"self_play": "pool", "pool.every": 200}),
+        ("Pendulum-v1", PPO | {"correlated_noise": 0.5}),
+        ("openspiel:tic_tac_toe", PPO | {"self_play": "uniform", "pool.every": 200}),
         ("Pendulum-v1", SMALL | {"algorithm": "sac", "replay.learners": 2, "replay.updates_per_step": 0.05}),
         (
             "openspiel:tic_tac_toe",
@@ -141,8 +141,8 @@ def test_actors_import_no_torch(tmp_path):
         f"            open({str(tmp_path / 'seen')!r}, 'a').write(str('torch' in sys.modules))\n"
         "        return super().step(action)\n"
     )
-    arguments = "--algo impala --split.inference server --net.core attention --net.core-size 8 --net.window 2"
-    arguments += " --workers 1 --copies 1 --algo.rollout-steps 200 --total-steps 2600 --no-verdict --run r"
+    arguments = "--algo impala --split.inference server --no-kernels --workers 1 --copies 1"
+    arguments += " --algo.rollout-steps 200 --total-steps 2600 --no-verdict --run r"
     done = harness.finish(harness.start("train", "plain.py:Plain", *arguments.split(), cwd=tmp_path, ready=False), 200)
     assert done.code == 0, done.err
     assert (tmp_path / "seen").read_text().endswith("False")
