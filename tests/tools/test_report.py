@@ -250,9 +250,11 @@ def test_runs_are_grouped_by_configuration(tmp_path: Path) -> None:
 # -- the page ----------------------------------------------------------------------------------------
 
 
-def test_the_page_needs_nothing_and_is_in_order(tmp_path: Path) -> None:
+def test_the_page_needs_nothing_and_is_in_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "wandb", None)  # only training needs the run's tracker
     bad = {"level": "error", "message": HOSTILE_MESSAGE}
-    run = make(tmp_path / "run", {"seed": 5, "watch": {"wandb": HOSTILE}}, log=(bad,))
+    run = make(tmp_path / "run", {"seed": 5}, log=(bad,))
+    save_config(run_from_dict({"watch": {"wandb": HOSTILE}}, load_config(run / "config.yaml")), run / "config.yaml")
     page = Page(report([run]).read_text())
     assert [a for a in page.addresses if not a.startswith(("data:", "#"))] == []
     assert {a[1:] for a in page.addresses if a.startswith("#")} <= set(page.ids)
