@@ -55,6 +55,9 @@ download() {
 install_torch() {
   if [ -n "$TORCH" ]; then
     echo "Installing $TORCH"
+    case $TORCH in # PyPI has no such build
+      *+cpu) is_reachable "$TORCH_INDEX/torch/" && download "$TORCH" --index-url "$TORCH_INDEX" && return ;;
+    esac
     download "$TORCH"
     return
   fi

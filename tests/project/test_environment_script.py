@@ -45,6 +45,12 @@ esac
         ({"VERSIONS": "2.16.0, 2.15.0+cpu, 2.14.0+cpu"}, "torch==2.15.0+cpu", "no CUDA"),
         ({"VERSIONS": "2.16.0, 2.15.0"}, "torch", "about 3 GB"),
         ({"UNREACHABLE": "0", "TORCH": "torch==2.9.1"}, "torch==2.9.1", "Installing torch==2.9.1"),
+        (
+            {"UNREACHABLE": "0", "TORCH": "torch==2.9.1+cpu", "TORCH_INDEX": "x"},
+            "torch==2.9.1+cpu --index-url x",
+            "+cpu",
+        ),
+        ({"TORCH": "torch==2.9.1+cpu"}, "torch==2.9.1+cpu", "+cpu"),
     ],
 )
 def test_torch_comes_without_cuda_where_it_can(tmp_path: Path, variables: dict, installed: str, said: str) -> None:
