@@ -1,16 +1,17 @@
 # make demo: train CartPole until solved and evaluate it.  make test: lint, types and the quick tests.  make docs: the manual.
 PYTHON ?= python3
-# A requirement such as `torch` or `torch==2.13.0`. Without one, the newest build without CUDA is preferred.
+# A requirement such as `torch`, `torch==2.13.0` or `torch==2.13.0+cpu`. By default the newest build without CUDA.
 TORCH ?=
 # Without bytecode caches, each of the tests' many processes would compile its imports.
 export PYTHONDONTWRITEBYTECODE :=
 VENV := .venv
 BIN := $(VENV)/bin
+DEMO := runs/demo
 TEST_EXTRAS := pettingzoo minigrid
 EXTRAS := export keras box2d atari mujoco openspiel pettingzoo minari minigrid cluster federated sumo robotics mlflow wandb
 ENVIRONMENT := VENV='$(VENV)' PYTHON='$(PYTHON)' TORCH='$(TORCH)' sh .ci/environment.sh
 
-.PHONY: demo test test-all guarantees test-first-tier test-quick kernels test-lowest test-jax test-robots capabilities test-windows published durations evidence evidence-learning evidence-cases docs lint extras browser compilers bench clean new-environment
+.PHONY: demo test test-all guarantees test-first-tier test-skipped test-gpu test-quick kernels test-lowest test-jax test-robots capabilities test-windows published durations evidence evidence-learning evidence-cases docs lint extras browser compilers bench clean new-environment
 
 new-environment:
 	@$(ENVIRONMENT) create
@@ -33,12 +34,12 @@ $(VENV)/.all: $(VENV)/.dev
 	@touch $@
 
 demo: $(VENV)/.core
-	@rm -rf runs/demo
-	$(BIN)/slipstream train CartPole-v1 --run runs/demo
-	$(BIN)/slipstream eval runs/demo
+	@rm -rf $(DEMO)
+	$(BIN)/slipstream train CartPole-v1 --run $(DEMO)
+	$(BIN)/slipstream eval $(DEMO)
 	@echo
-	@echo "The run is in runs/demo. Next:"
-	@echo "  $(BIN)/slipstream replay runs/demo                          execute it again, bit for bit"
+	@echo "The run is in $(DEMO). Next:"
+	@echo "  $(BIN)/slipstream replay $(DEMO)                          execute it again, bit for bit"
 	@echo "  $(BIN)/tensorboard --logdir runs                            its curves"
 	@echo "  $(BIN)/slipstream train Acrobot-v1 --update hogwild         another environment, another update rule"
 
@@ -52,8 +53,8 @@ lint: $(VENV)/.dev
 # One process more than there are cores, as tests wait, too. Tests that measure time follow, one at a time.
 PYTEST := $(BIN)/python -m pytest
 PROCESSES := $(shell n=$$(getconf _NPROCESSORS_ONLN 2>/dev/null || echo 1); echo $$((n < 8 ? n + 1 : 8)))
-test test-all guarantees evidence-cases: export OPENBLAS_NUM_THREADS := 1
-test test-all guarantees evidence-cases: export OMP_NUM_THREADS := 1
+test test-skipped test-all guarantees evidence-cases: export OPENBLAS_NUM_THREADS := 1
+test test-skipped test-all guarantees evidence-cases: export OMP_NUM_THREADS := 1
 
 # Lint, types, every quick test that trains nothing, and a few real runs. Tests of extras that are missing are skipped.
 test: $(VENV)/.dev
@@ -62,12 +63,18 @@ test: $(VENV)/.dev
 test-first-tier:
 	$(PYTEST) -n $(PROCESSES) --dist worksteal -m first_tier --durations 5
 
+test-skipped: extras  # the tests that the last `make test` has skipped
+	$(PYTEST) -n $(PROCESSES) --dist worksteal -m first_tier --remaining --durations 5 || [ $$? = 5 ]  # 5: there are none
+
 # All other tests of CI: those that train, take seconds or measure time, and the slow ones of guarantees.
 LATER := not first_tier and (guarantee or not slow)
 guarantees: LATER := guarantee
 test-all guarantees: extras
 	$(PYTEST) -n $(PROCESSES) --dist worksteal -m "$(LATER) and not quiet" --durations 10
 	$(PYTEST) -m "$(LATER) and quiet" $$(grep -rl --include='test_*.py' mark.quiet tests)
+
+test-gpu: $(VENV)/.dev  # the tests of the device; without a GPU they use the simulated one
+	$(PYTEST) -m "slow or not slow" tests/workers/device
 
 test-quick: $(VENV)/.dev
 	$(BIN)/ruff check .
@@ -178,4 +185,4 @@ bench: $(VENV)/.all
 	$(BIN)/python -m benchmarks.versus.cartpole
 
 clean:
-	rm -rf $(VENV) $(LOWEST) $(JAX) $(ROBOTS) $(PUBLISHED) .venv-windows build *.egg-info src/*.egg-info
+	rm -rf $(VENV) .venv-ci $(LOWEST) $(JAX) $(ROBOTS) $(PUBLISHED) .venv-windows build *.egg-info src/*.egg-info

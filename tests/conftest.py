@@ -48,6 +48,11 @@ MISSING_EXTRAS = {extra for extra, module in MODULES_OF_EXTRAS.items() if not fi
 VERDICT_EPISODES = 100
 WITH_RAY = ("test_cluster.py", "test_federated.py")
 DURATIONS = "build/durations.json"
+PASSED = "build/passed.json"  # the cases that the last `make test` has passed
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--remaining", action="store_true", help="leave out what the last `make test` has passed")
 
 
 def mark_exhaustive_cases(items: list[pytest.Item]) -> None:
@@ -86,6 +91,21 @@ def select_shard(config: pytest.Config, items: list[pytest.Item]) -> None:
         items[:] = [item for item in items if item.path in files]
 
 
+def select_remaining(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """With --remaining, drop the cases that have passed. A list of skipped ones would lack those of skipped modules."""
+    if config.getoption("remaining"):
+        file = config.rootpath / PASSED
+        passed = set(json.loads(file.read_text()) if file.exists() else ())
+        config.hook.pytest_deselected(items=[item for item in items if item.nodeid in passed])
+        items[:] = [item for item in items if item.nodeid not in passed]
+
+
+def store_passed(config: pytest.Config, reports: list[pytest.TestReport]) -> None:
+    if config.getoption("markexpr") == "first_tier" and not config.getoption("remaining"):
+        (config.rootpath / PASSED).parent.mkdir(exist_ok=True)
+        (config.rootpath / PASSED).write_text(json.dumps([report.nodeid for report in reports], indent=0))
+
+
 def read_durations(config: pytest.Config) -> dict[str, float]:
     """Read the seconds of each case in its last run."""
     with suppress(OSError, ValueError):
@@ -108,6 +128,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         if is_in_first_tier(item):
             item.add_marker("first_tier")
     select_shard(config, items)
+    select_remaining(config, items)
     items.sort(key=lambda item: item.path.name not in WITH_RAY)
 
 
@@ -154,7 +175,7 @@ def no_unmarked_training(request: pytest.FixtureRequest, tmp_path_factory: pytes
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Store the duration of each case of CI, and count the cells of the conformance test that have passed."""
+    """Store the durations and the passed cases, and count the cells of the conformance test that have passed."""
     config = terminalreporter.config
     seconds: Counter[str] = Counter()
     for report in itertools.chain(*terminalreporter.stats.values()):
@@ -165,6 +186,8 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         (config.rootpath / DURATIONS).parent.mkdir(exist_ok=True)
         (config.rootpath / DURATIONS).write_text(json.dumps(dict(longest), indent=0))
     reports = terminalreporter.stats.get("passed", [])
+    if not hasattr(config, "workerinput"):
+        store_passed(config, reports)
     cells = [value for report in reports for name, value in report.user_properties if name == "cell"]
     if cells:
         counts = f"{len(cells)} cells, of which {cells.count('refusal')} are refusals"

@@ -19,8 +19,8 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - {python: "3.11", torch: "torch==2.13.0"}  # the torch of the published figures
-          - {python: "3.15", torch: "torch==2.16.0"}
+          - {python: "3.11", torch: "torch==2.13.0+cpu"}  # the torch of the published figures
+          - {python: "3.15", torch: "torch==2.16.0+cpu"}
     runs-on: ubuntu-24.04
     timeout-minutes: 70
     steps:
@@ -30,11 +30,10 @@ jobs:
       - uses: actions/setup-python@v7
         with:
           python-version: ${{ matrix.python }}
-      - name: Install torch without CUDA
-        run: |
-          python -m venv .venv
-          .venv/bin/pip install ${{ matrix.torch }} --index-url https://download.pytorch.org/whl/cpu
       - run: bash .ci/run
+        env:
+          PYTHON: python
+          TORCH: ${{ matrix.torch }}
       - run: make docs
 
   wheels:

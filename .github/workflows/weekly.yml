@@ -41,5 +41,4 @@ jobs:
         with:
           python-version: "3.x"
           check-latest: true
-      - run: make demo
       - run: bash .ci/run

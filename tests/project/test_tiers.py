@@ -51,6 +51,25 @@ def test_only_a_training_without_its_marker_fails(tmp_path: Path) -> None:
     assert "ERROR at teardown of test_without_marker" in done.stdout
 
 
+@pytest.mark.slow
+def test_what_was_skipped_for_an_extra_runs_later_and_nothing_else(tmp_path: Path) -> None:
+    shutil.copy(ROOT / "tests/conftest.py", tmp_path)
+    (tmp_path / "test_cases.py").write_text(
+        "import pytest\ndef test_plain(): pass\ndef test_case(): pytest.importorskip('an_extra')"
+    )
+    (tmp_path / "test_module.py").write_text("import pytest\npytest.importorskip('an_extra')\ndef test_whole(): pass")
+
+    def list_passed(*options: str) -> list[str]:
+        command = [sys.executable, "-m", "pytest", "-c", str(ROOT / "pyproject.toml"), "--rootdir", ".", "-rp", "."]
+        command += ["-m", "first_tier", *options]
+        done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=120)
+        return sorted(line.partition("::")[2] for line in done.stdout.splitlines() if line.startswith("PASSED"))
+
+    assert list_passed() == ["test_plain"]
+    (tmp_path / "an_extra.py").touch()
+    assert list_passed("--remaining") == ["test_case", "test_whole"]
+
+
 def list_guarantees() -> list[str]:
     """List the files and the functions that have the marker."""
     found = []
