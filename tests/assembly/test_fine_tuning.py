@@ -32,6 +32,7 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
     ).directory
 
 
+@pytest.mark.slow
 @pytest.mark.trains
 @pytest.mark.parametrize("form", ["run", "checkpoint", "file"])
 def test_weights_and_statistics_are_taken(form: str, source: Path, tmp_path: Path) -> None:

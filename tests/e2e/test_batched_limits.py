@@ -87,6 +87,7 @@ def test_a_limit_is_learned_and_a_plain_loop_confirms_it(
     assert ss.replay(run).identical
 
 
+@pytest.mark.slow
 def test_the_stress_test_finds_the_loss_that_robust_training_avoids(tmp_path: Path) -> None:
     options = {"base": Gentle, "tune": ["kp", "ki"], "show": "none"}
     fragile = ss.train(MeteredCarts, total_steps=30_000, run=tmp_path / "fragile", **options)

@@ -60,6 +60,7 @@ def test_a_tuning_plays_its_generations_as_one_batch(tmp_path: Path) -> None:
     assert ss.replay(run).identical
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "options",
     [
@@ -80,6 +81,7 @@ def test_each_learner_beats_the_controller_in_a_batch(tmp_path: Path, options: d
         assert ss.export(run, "numpy").observations
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "options",
     [

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from functools import partial
@@ -126,10 +126,14 @@ DOORS: dict[str, Callable[[Trained, Path], None]] = {
     "against": partial(check_opponent, "against"),
     "init": partial(check_opponent, "init"),
 }
-COSTLY = ("onnx", "torch.export", "torchscript", "against", "init")
+IN_CI = ("output with a state and a limit", "load", "policy file", "numpy", "c")  # the limit holds in deployment
 
 
-@pytest.fixture(scope="module", params=FORMS)
+def mark_slow(names: Iterable[str]) -> list[Any]:
+    return [pytest.param(name, marks=[] if name in IN_CI else [pytest.mark.slow]) for name in names]
+
+
+@pytest.fixture(scope="module", params=mark_slow(FORMS))
 def trained(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, judged_trials: None
 ) -> Iterator[Trained]:
@@ -141,8 +145,7 @@ def trained(
     shutil.rmtree(place)
 
 
-@pytest.mark.parametrize("door", DOORS)
-@pytest.mark.crossed("trained", "door", always=[door for door in DOORS if door not in COSTLY], every=4)
+@pytest.mark.parametrize("door", mark_slow(DOORS))
 @pytest.mark.trains
 def test_the_return_is_the_verdicts(trained: Trained, door: str, tmp_path: Path) -> None:
     if trained.form.wins or door not in (*EXPORTS, "as_module"):

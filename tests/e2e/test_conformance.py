@@ -284,13 +284,9 @@ OPERATIONS: dict[str, Callable[[Trained, Path], None]] = {
     "replay": check_replay,
     "report": check_report,
 }
-# CI has these operations for each of its kinds, and each other one for some; `make evidence` has all cells.
+# CI has these operations for each algorithm, and a few other cells; `make evidence` has all cells.
 ALWAYS = ["verdict", "act", "export policy", "as_module", "distribution", "resume", "replay", "report"]
-IN_CI = [
-    *list_built_in_names("algorithm"),
-    *("refinement", "exploration bonus", "core lstm", "custom network", "torso board", "torso table"),
-    *("Dict with an image", "Dict actions", "Sequence", "Text", "Discrete and MultiBinary"),
-]
+IN_CI = list_built_in_names("algorithm")
 
 
 @pytest.fixture(
@@ -310,7 +306,7 @@ def trained(
 
 
 @pytest.mark.parametrize("operation", OPERATIONS)
-@pytest.mark.crossed("trained", "operation", always=ALWAYS, every=12)
+@pytest.mark.crossed("trained", "operation", always=ALWAYS, every=20)
 @pytest.mark.trains
 def test_cell(trained: Trained, operation: str, tmp_path: Path, record_property: Callable) -> None:
     is_refused = any(operation in REFUSALS[trait] and applies(trained.policy) for trait, applies in TRAITS.items())
@@ -323,19 +319,8 @@ def test_cell(trained: Trained, operation: str, tmp_path: Path, record_property:
     assert len(str(refusal.value).splitlines()) == 1
 
 
-def is_combination_in_ci(cell: combinations.Cell) -> bool:
-    """CI has each method with A3C and an own recurrent network, and with two further pairs that rotate."""
-    pairs = [("own", "ppo"), ("built in", "dqn"), ("own actor and critic", "sac"), ("torso", "impala"), ("own", "dqn")]
-    first = 2 * combinations.METHODS.index(cell.method)
-    chosen = [("own recurrent", "a3c"), pairs[first % len(pairs)], pairs[(first + 1) % len(pairs)]]
-    return (cell.network, cell.algorithm) in chosen or cell == ("none", "own actor and critic", "dqn")
-
-
-@pytest.mark.parametrize(
-    "cell",
-    [pytest.param(cell, marks=[] if is_combination_in_ci(cell) else [pytest.mark.slow]) for cell in combinations.CELLS],
-    ids=str,
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("cell", combinations.CELLS, ids=str)
 @pytest.mark.trains
 def test_a_combination_trains_or_names_its_refusal(cell: combinations.Cell, record_property: Callable) -> None:
     """`check` agrees with `train`, and the advice of a refusal is accepted."""

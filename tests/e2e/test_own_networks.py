@@ -75,6 +75,7 @@ def slow(*values: object) -> Any:
     return pytest.param(*values, marks=pytest.mark.slow)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("env", "network", "options", "is_compiled"),
     [
@@ -392,6 +393,7 @@ def test_a_time_budget_trains_only_that_network(tmp_path: Path) -> None:
     assert run.verdict.mean > 50
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not find_spec("keras"), reason="needs Keras")
 @pytest.mark.parametrize(
     ("layer", "said"),

@@ -117,6 +117,7 @@ def run_python(folder: Path, *arguments: str) -> subprocess.CompletedProcess[str
     return subprocess.run([sys.executable, *arguments], cwd=folder, capture_output=True, text=True, check=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "cell", [pytest.param(each, marks=[] if each in IN_CI else pytest.mark.slow) for each in CELLS]
 )

@@ -146,6 +146,7 @@ def test_an_edit_after_the_import_is_found(old: str, new: str, import_market: Im
     assert is_edited(market)
 
 
+@pytest.mark.slow
 @pytest.mark.trains
 @pytest.mark.parametrize("backend", ["process", "thread"])
 def test_later_commands_have_the_settings_of_the_script(backend: str, import_market: Importer) -> None:

@@ -160,6 +160,7 @@ class Clocked(Tank):
         return *super().step(action)[:3], self.clock.hour >= 60, {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_shared", [False, True])
 @pytest.mark.heavy
 def test_copies_that_share_only_their_clock(is_shared: bool) -> None:

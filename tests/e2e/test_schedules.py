@@ -99,6 +99,7 @@ def test_neither_learning_nor_a_checkpoint_nor_the_end_waits_for_a_slow_simulato
     assert "did not" not in (tmp_path / "r" / "log.jsonl").read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.trains
 @pytest.mark.quiet
 def test_fast_simulators_are_not_overweighted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -122,6 +122,7 @@ def test_an_episode_that_hangs_has_failed_and_the_others_count(is_here: bool) ->
     assert ["it hangs in step (" in error for error in errors if error] == [True]
 
 
+@pytest.mark.slow
 @pytest.mark.heavy
 @pytest.mark.quiet
 def test_a_deadline_does_not_hide_a_hang() -> None:

@@ -89,6 +89,7 @@ def test_ctrl_c_in_further_training_leaves_the_proven_policy(is_of_earlier_versi
     assert ss.export(proven, "numpy").steps == before.steps
 
 
+@pytest.mark.slow
 def test_a_newer_policy_that_loses_leaves_the_proven_one(proven: Path) -> None:
     before = ss.load(proven)
     verdict = ss.resume(proven, total_steps=11_000, algo=RUINOUS, verdict=True, show="none").verdict
@@ -138,6 +139,7 @@ def test_judge_refuses_what_is_no_test(
     assert message in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_budget_that_cannot_hold_a_test_says_so_first(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """An episode takes 3 s, so that of the control experiment does not even end in its quarter of the budget."""
     options = {"env_kwargs": {"seconds": 0.3}, "time_budget": 10, "workers": 2, "algorithm": "ppo", "show": "plain"}

@@ -154,9 +154,9 @@ def test_the_remedies_of_an_environment_and_of_a_controller_add_up(env: str, kin
     assert (cell.means, cell.is_wrong) == (1, False), cell.said
 
 
+@pytest.mark.slow
 @pytest.mark.heavy
 @pytest.mark.parametrize("kind", [kind for kind in controllers.CONTROLLERS if "generator" not in kind])
-@pytest.mark.exhaustive(keep=5)
 def test_an_evaluation_has_the_oracles_returns_for_any_controller(kind: str) -> None:
     controllers.forget_state()
     if kind == "wall clock":
@@ -169,6 +169,7 @@ def test_an_evaluation_has_the_oracles_returns_for_any_controller(kind: str) -> 
     assert ("a process of its own" in found.remedy) == (kind in ("nested function", "global variable", "rare state"))
 
 
+@pytest.mark.slow
 @pytest.mark.heavy
 def test_state_that_only_later_episodes_change_is_found_after_the_test() -> None:
     controllers.forget_state()

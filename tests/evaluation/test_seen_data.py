@@ -143,6 +143,7 @@ def test_perturbations_do_not_hide_that_the_plant_has_one_episode(lead: float, o
     assert decide(add_stresses(record, stressed)).outcome.word == outcome
 
 
+@pytest.mark.slow
 @pytest.mark.trains
 @pytest.mark.parametrize(
     ("weathers", "robust", "outcome"),

@@ -36,6 +36,7 @@ class Raising(Corridor):
         return [super().step(action)][action]
 
 
+@pytest.mark.slow
 @pytest.mark.heavy
 @pytest.mark.parametrize(
     ("env", "severity", "text"),
@@ -52,7 +53,6 @@ class Raising(Corridor):
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )
-@pytest.mark.exhaustive(keep=3)
 def test_a_problem_comes_first_with_its_remedy(
     env: Any, severity: str, text: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -63,6 +63,7 @@ def test_a_problem_comes_first_with_its_remedy(
     assert found.problems[0].remedy
 
 
+@pytest.mark.slow
 @pytest.mark.trains
 def test_a_sound_environment_has_its_figures_and_the_configuration_of_train(tmp_path: Any) -> None:
     options: dict[str, Any] = {"env_kwargs": {"discrete": False, "shift": 300}, "total_steps": 600}

@@ -171,9 +171,9 @@ def tank(tmp_path_factory: pytest.TempPathFactory) -> ss.Result:
     return ss.train(f"{file}:Tank", base=f"{file}:PI", run=file.with_name("run"), **options)
 
 
+@pytest.mark.slow
 @pytest.mark.trains
 @pytest.mark.parametrize("compiler", COMPILERS)
-@pytest.mark.exhaustive(keep=1)
 def test_the_tutorials_tank_in_c_has_the_return_of_its_verdict(compiler: str, tank: ss.Result, tmp_path: Path) -> None:
     assert tank.verdict.beats_base
     ss.export(tank, out=tmp_path / "tank.h")

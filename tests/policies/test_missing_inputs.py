@@ -101,8 +101,8 @@ class OpenChoice(Choice):
         return *super().step(7)[:4], {}
 
 
+@pytest.mark.slow
 @pytest.mark.heavy
-@pytest.mark.exhaustive(keep=3)
 @pytest.mark.parametrize("format", ["c", "numpy", TORCH_FORMAT, "onnx"])
 def test_an_export_answers_a_missing_or_empty_mask_with_an_error(format: str, tmp_path: Path) -> None:
     if format == "c" and not shutil.which("cc"):

@@ -92,6 +92,7 @@ def run_python(folder: Path, *arguments: str) -> str:
     return done.stdout
 
 
+@pytest.mark.slow
 @pytest.mark.trains
 def test_workers_have_the_settings_of_the_script(tmp_path: Path) -> None:
     (tmp_path / "plant.py").write_text(PLANT)
@@ -368,6 +369,7 @@ class Drifting(gym.Env):
         return np.float32([self.rng.random()]), 0.0, False, False, {}
 
 
+@pytest.mark.slow
 @pytest.mark.heavy
 @pytest.mark.parametrize("source", ["pid", "count", "entropy", "hash"])
 def test_random_numbers_that_no_seed_covers_are_no_difference(source: str) -> None:

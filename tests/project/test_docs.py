@@ -51,6 +51,10 @@ PAGES = ["README.md", *sorted(str(p.relative_to(ROOT)) for p in (ROOT / "docs").
 # These pages have their own tests.
 WORKED_EXAMPLES = ("custom-algorithms.md", "reproducibility.md", "controllers.md", "/tutorial.md")
 WORKED_EXAMPLES += ("yardstick.md",)  # a benchmark trains it, in another environment
+# CI runs these pages, which are quick; `make evidence` runs all.
+COMMANDS_IN_CI = {"getting-started", "asynchronous-tutorial", "a3c", "cmaes", "dqn", "impala", "ppo", "environments"}
+COMMANDS_IN_CI |= {"logging", "profiling", "replay-buffer", "runs", "update-rules"}
+PYTHON_IN_CI = {"README", "getting-started", "index", "ppo", "exporting", "own-training-loop", "stable-baselines3"}
 STEPS = 1200
 LATER = {
     "before-format-5/",
@@ -179,8 +183,15 @@ def desk(tmp_path: Path, old: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 # -- what runs ---------------------------------------------------------------------------------------
 
 
+def mark_pages(pages: list[str], in_ci: set[str]) -> list[Any]:
+    """Leave out the worked examples, and make the pages slow that CI does not run."""
+    names = {page: Path(page).stem for page in pages if not page.endswith(WORKED_EXAMPLES)}
+    assert in_ci <= set(names.values())
+    return [pytest.param(page, marks=[] if name in in_ci else [pytest.mark.slow]) for page, name in names.items()]
+
+
 @pytest.mark.trains
-@pytest.mark.parametrize("page", [p for p in PAGES[1:] if commands(p) and not p.endswith(WORKED_EXAMPLES)])
+@pytest.mark.parametrize("page", mark_pages([p for p in PAGES[1:] if commands(p)], COMMANDS_IN_CI))
 def test_commands_run(page: str, desk: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """README's commands run as typed, below."""
     for command in commands(page):
@@ -189,7 +200,7 @@ def test_commands_run(page: str, desk: Path, capsys: pytest.CaptureFixture[str])
 
 
 @pytest.mark.trains
-@pytest.mark.parametrize("page", [p for p in PAGES if blocks(p, "python") and not p.endswith(WORKED_EXAMPLES)])
+@pytest.mark.parametrize("page", mark_pages([p for p in PAGES if blocks(p, "python")], PYTHON_IN_CI))
 def test_python_runs(page: str, desk: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     real = ss.train
 
@@ -259,6 +270,7 @@ def test_the_guide_to_controllers_runs(tmp_path: Path, monkeypatch: pytest.Monke
     assert 60 < hottest.info_ranges["temperature"]["max"] < 65
 
 
+@pytest.mark.slow
 @pytest.mark.trains
 def test_the_tutorial_runs_and_prints_such_lines(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
@@ -316,6 +328,7 @@ def test_the_readmes_own_network_learns_with_eight_workers(tmp_path: Path) -> No
     assert summary["verdict"]["mean"] > 300, printed
 
 
+@pytest.mark.slow
 @pytest.mark.trains
 @pytest.mark.quiet
 def test_the_main_command_of_the_readme_runs_as_typed(tmp_path: Path) -> None:

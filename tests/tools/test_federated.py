@@ -93,6 +93,7 @@ def test_actors_and_a_learner_are_no_device() -> None:
         run_of(algorithm="impala")
 
 
+@pytest.mark.slow
 def test_a_federation_continues_without_a_device_that_fails(tmp_path: Path) -> None:
     pytest.importorskip("flwr")
     pytest.importorskip("ray")

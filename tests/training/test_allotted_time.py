@@ -35,6 +35,7 @@ def open_too_far(obs: np.ndarray) -> float:
     return open_valve(obs) + 5
 
 
+@pytest.mark.slow
 @pytest.mark.quiet
 @pytest.mark.usefixtures("step_clock")
 def test_a_budget_sets_the_time_of_long_episodes_aside(tmp_path: Path) -> None:
@@ -79,6 +80,7 @@ def test_without_a_limit_a_slow_controller_is_measured_as_a_quick_one_is(tmp_pat
     assert "time" not in slow.summary
 
 
+@pytest.mark.slow
 @pytest.mark.quiet
 @pytest.mark.usefixtures("step_clock")
 def test_the_ending_says_that_the_deadline_has_stopped_the_test(tmp_path: Path) -> None:
@@ -134,6 +136,7 @@ def hang_in_late_episodes(obs: np.ndarray) -> int:
     return name_sign(obs)
 
 
+@pytest.mark.slow
 def test_a_player_that_hangs_ends_a_test_without_a_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     run = ss.train(Match, against=hang_in_late_episodes, total_steps=200, workers=1, show="none")

@@ -121,6 +121,7 @@ def test_a_stop_after_a_change_is_the_reason_of_the_end(tmp_path: Path) -> None:
     assert result.summary["ended"] == "seen enough"
 
 
+@pytest.mark.slow
 @pytest.mark.trains
 @pytest.mark.quiet
 def test_a_change_of_options_gives_a_run_no_more_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -121,6 +121,7 @@ def two_candidates(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("slipstream.training.race.validation_set.BRACKET_FRACTION", 0.0)
 
 
+@pytest.mark.slow
 @pytest.mark.trains
 @pytest.mark.usefixtures("two_candidates")
 def test_trials_play_the_same_whole_episodes_of_the_training_data(tmp_path: Path, capsys: Any) -> None:
@@ -135,6 +136,7 @@ def test_trials_play_the_same_whole_episodes_of_the_training_data(tmp_path: Path
     assert 1_000 < chart["series"][-1]["y"][0] < 1_100
 
 
+@pytest.mark.slow
 @pytest.mark.trains
 def test_a_validation_whose_worker_starts_late_plays_its_episodes(tmp_path: Path) -> None:
     result = ss.train(Weather, total_steps=600, verdict=False, run=tmp_path, show="none")

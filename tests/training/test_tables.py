@@ -130,6 +130,7 @@ def test_exports_take_tables(trained: Path, tmp_path: Path) -> None:
         assert ss.export(trained, out=tmp_path / name).difference < 1e-4
 
 
+@pytest.mark.slow
 @pytest.mark.trains
 @pytest.mark.parametrize(
     ("kwargs", "options"),
@@ -143,7 +144,6 @@ def test_exports_take_tables(trained: Path, tmp_path: Path) -> None:
         ({}, {"init": choose_best_offer, "total_steps": 3_000}),
     ],
 )
-@pytest.mark.exhaustive(keep=2)
 def test_each_form_learns_and_scales(kwargs: dict[str, Any], options: dict[str, Any], tmp_path: Path) -> None:
     policy = ss.load(ss.train(Offers, env_kwargs=kwargs, run=tmp_path / "run", **QUICK | options))
     assert policy.run.net.has_tables

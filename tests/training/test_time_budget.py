@@ -92,6 +92,7 @@ def started_launcher(tmp_path: Path) -> None:
     ss.train(Match, total_steps=1, verdict=False, run=tmp_path / "first", show="none")
 
 
+@pytest.mark.slow
 @pytest.mark.trains
 @pytest.mark.quiet
 @pytest.mark.usefixtures("started_launcher", "step_clock")
@@ -112,8 +113,8 @@ def test_the_best_trial_is_continued_for_the_rest_of_the_time(tmp_path: Path, mo
     assert result.verdict.mean > 8
 
 
+@pytest.mark.slow
 @pytest.mark.trains
-@pytest.mark.exhaustive(keep=1)
 @pytest.mark.quiet
 @pytest.mark.usefixtures("started_launcher")
 @pytest.mark.parametrize("limit", [{"time_budget": "8s"}, {"limits": {"max_seconds": 8}}])
@@ -191,6 +192,7 @@ def test_a_budget_whose_policy_cannot_be_delivered_returns_its_trial(
     assert (tmp_path / "checkpoints").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.trains
 @pytest.mark.quiet
 def test_a_budget_that_is_late_still_has_a_verdict(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -56,6 +56,7 @@ def draw_stressed(question: TestRecord, rng: np.random.Generator) -> TestRecord:
     return add_stresses(record, stressed)
 
 
+@pytest.mark.slow
 def test_each_claim_is_stressed_and_each_survival_has_its_evidence() -> None:
     rng = np.random.default_rng(1)
     seen: Counter[str] = Counter()

@@ -76,6 +76,7 @@ def test_evidence_stays_with_its_conditions_and_advice_with_its_outcome() -> Non
     assert seen == {"final", "clone", "proof", "controller", True, False}
 
 
+@pytest.mark.slow
 def test_repeats_and_noise_in_the_first_observation_change_nothing() -> None:
     rng = np.random.default_rng(3)
     for _ in range(RECORDS):
@@ -94,6 +95,7 @@ def test_repeats_and_noise_in_the_first_observation_change_nothing() -> None:
         assert (first.outcome, first.delivery) == (second.outcome, second.delivery)
 
 
+@pytest.mark.slow
 def test_names_decide_nothing() -> None:
     rng = np.random.default_rng(4)
     names = "", "policy", "random play", PID.name, claims.CUT, "`; `slipstream export"

@@ -322,6 +322,7 @@ def test_a_network_that_no_graph_can_follow_stays_eager(
     assert result.updates > compared["the loss"] == 0
 
 
+@pytest.mark.slow
 @needs_compiler
 @pytest.mark.trains
 @pytest.mark.timeout(400)

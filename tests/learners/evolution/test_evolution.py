@@ -133,9 +133,9 @@ CASES: dict[str, tuple[Any, dict[str, Any], float]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.trains
 @pytest.mark.parametrize("case", CASES)
-@pytest.mark.exhaustive(keep=2)
 def test_it_learns_and_its_files_act_alike(case: str, tmp_path: Path) -> None:
     env, options, least = CASES[case]
     returns = []

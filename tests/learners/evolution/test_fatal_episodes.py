@@ -75,6 +75,7 @@ def test_only_the_fatal_episodes_fail(wave: int, fatal: set[int], failed: set[in
     assert deaths == 0
 
 
+@pytest.mark.slow
 @pytest.mark.trains
 @pytest.mark.parametrize(
     ("fault", "algorithm"),

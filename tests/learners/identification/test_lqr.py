@@ -60,6 +60,7 @@ def cart(tmp_path_factory: pytest.TempPathFactory) -> ss.Result:
     return ss.train(Cart, total_steps=15_000, run=tmp_path_factory.mktemp("lqr") / "run", **OPTIONS)
 
 
+@pytest.mark.slow
 @pytest.mark.trains
 def test_an_unstable_plant_gets_nearly_its_optimal_cost(cart: ss.Result) -> None:
     assert ss.evaluate(cart, 50).mean > 1.03 * ss.evaluate(control_optimally, 50, env=Cart).mean
