@@ -42,7 +42,6 @@ from slipstream.store.running_stats import compute_moments, get_stats_size, merg
 from slipstream.store.segments_file import read_segments
 from slipstream.tools.replay.execute import replay
 from slipstream.training.cluster import connection
-from slipstream.training.cluster.autoscaler import explain_shortage
 from slipstream.training.cluster.channels import Messages
 from slipstream.training.cluster.mirror import Copy, LearningStore
 from slipstream.training.cluster.placement import assign_workers_to_nodes
@@ -312,26 +311,10 @@ def test_a_machine_that_is_no_node_is_rejected_at_once(nodes: Any) -> None:
 
 
 @pytest.mark.slow
-def test_workers_and_trials_that_learn_on_a_gpu_ask_ray_for_one(nodes: Any, tmp_path: Path) -> None:
-    import ray
-
+def test_trials_that_learn_on_a_gpu_ask_ray_for_one(nodes: Any) -> None:
     assert measure_capacity(nodes.address, "cpu") == (2, 1, 0)
     assert measure_capacity(nodes.address, "cuda") == (1, 1, 1)
-    assert [len(connection.count_node_cores(gpus)) for gpus in (0, 1, 2)] == [2, 2, 1]
-    for algorithm, device, gpus in (("a3c", "cpu", 0), ("a3c", "cuda", 1), ("ppo", "cuda:1", 2), ("impala", "cuda", 0)):
-        assert connection.count_required_gpus(ss.Run(algorithm=algorithm, device=device)) == gpus
-    free: list[float] = []
-
-    def poll(progress: Any) -> None:
-        free.append(ray.available_resources().get("GPU", 0))
-        if not free[-1]:
-            progress.stop()
-
-    with pytest.MonkeyPatch.context() as monkeypatch:  # the workers compute on the CPU all the same
-        monkeypatch.setattr("slipstream.training.cluster.reservation.count_required_gpus", lambda run: 1)
-        options = {"update": "server", "target_return": None, "total_steps": 10**9, "limits": {"max_seconds": 30}}
-        ss.train("CartPole-v1", cluster=nodes.address, run=tmp_path / "r", show="none", on_update=poll, **options)
-    assert free[-1] == 0
+    assert [len(connection.list_usable_nodes(gpus)) for gpus in (0, 1, 2)] == [2, 2, 1]
 
 
 @pytest.mark.heavy
@@ -351,8 +334,7 @@ def test_busy_gpus_are_not_free_and_unreserved_ones_stay_visible(nodes: Any) -> 
         ray.get(group.ready(), timeout=60)
         while ray.available_resources().get("GPU"):
             time.sleep(0.1)
-        assert list(connection.count_node_cores(gpus=1)) == [""]
-        assert "reserved all its GPUs" in explain_shortage(gpus=1)
+        assert list(connection.list_usable_nodes(gpus=1)) == [""]
     finally:
         ray.util.remove_placement_group(group)
 

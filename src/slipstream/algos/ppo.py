@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 import numpy as np
 
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from torch import Tensor
 
     from slipstream.nets.policy import Policy
-    from slipstream.nets.tensors import Terms
+    from slipstream.nets.tensors import RolloutTensors, Terms
 
 DEFAULTS_OF = "ppo"  # its presets, and the decisions of `planning/decisions/ppo.py`
 BONUS = True  # see `into_minibatches`
@@ -178,7 +178,7 @@ def old_policies(hyper: Hyperparameters, rollout: Rollout, log_prob: Array) -> d
     return {"log_prob": rollout.log_prob, **({"proximal": log_prob} if hyper.decoupled else {})}
 
 
-def log_probs_and_values(policy: Policy, rollout: Rollout) -> tuple[Array, Array]:
+def log_probs_and_values(policy: Policy, rollout: Rollout | RolloutTensors) -> tuple[Any, Any]:
     """Log-probabilities `[T, B]` of a rollout's actions and values `[T+1, B]` under the current policy."""
     import torch
 

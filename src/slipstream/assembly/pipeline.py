@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import cast
 
@@ -46,7 +46,7 @@ from slipstream.experience.rollout_queue import RolloutQueue, RolloutRing
 from slipstream.experience.schedules import SCHEDULES
 from slipstream.exploration.interface import Predictor
 from slipstream.nets.distributions import log_prob
-from slipstream.rollout import Forward, RolloutTransform, Shapes, allocate_aligned, get_rollout_shapes
+from slipstream.rollout import Array, Forward, RolloutTransform, Shapes, allocate_aligned, get_rollout_shapes
 from slipstream.store.parameters import Store
 
 
@@ -220,6 +220,7 @@ def make_collector(context: WorkerContext, policy: PolicyCopy, env: Environment,
     is_served = isinstance(network, InferenceClient)
     head = env.head if is_served else get_head(run, env, network)
     sampler = make_sampler(run, network, head, envs)
+    compute_log_prob: Callable[[Array, Array, Array | None], Array]
     compute_log_prob = network.distribution.log_prob if isinstance(network, Compiled) else partial(log_prob, head)
     if isinstance(network, InferenceClient) and network.form.samples:
         sampler, compute_log_prob = partial(read_actions, head.action_shape), read_log_probs

@@ -168,7 +168,7 @@ class InferenceClient(NumpyNetwork):
         arrays["rows"][1] = arrays["places"][:] = arrays["starts"][:] = 0
         fields[Field.WANTS_STATE] = fields[Field.OPENS] = 0
         self._ask(rows, obs, state)
-        return arrays["answer"][rows, -1]
+        return np.asarray(arrays["answer"][rows, -1])
 
     def _ask(self, rows: slice | Array, obs: Array, state: Array) -> None:
         arrays, fields, tally = self.box.arrays, self.box.fields, self.box.tally

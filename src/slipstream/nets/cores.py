@@ -69,11 +69,12 @@ class LSTM(nn.Module):
 
     def _run_steps(self, x: Tensor, state: Tensor, starts: Tensor) -> tuple[Tensor, Tensor]:
         """Run one layer of an LSTM or a GRU step by step, with operations that do not depend on `starts`."""
+        of_inputs: Tensor
         of_inputs, *others = self.cell.parameters()
         if len(x) > 1:  # one product serves all timesteps, and torch's fused cell then gets it through the identity
             x = x @ of_inputs.T
             of_inputs = torch.eye(len(of_inputs), dtype=x.dtype, device=x.device)
-        parts = state.split(others[0].shape[1], 1)
+        parts = torch.split(state, others[0].shape[1], 1)
         outputs = []
         for inputs, is_first in zip(x.unbind(), starts.unsqueeze(-1).unbind(), strict=True):
             before = [torch.where(is_first, 0.0, part) for part in parts]

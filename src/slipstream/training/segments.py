@@ -45,7 +45,7 @@ from slipstream.training.answer.peak import PeakPolicy
 from slipstream.training.answer.target_check import PAUSE_FRACTION, TargetCheck
 from slipstream.training.callbacks import Callbacks
 from slipstream.training.cluster.autoscaler import explain_shortage, grow_cluster
-from slipstream.training.cluster.connection import connect, count_node_cores, count_required_gpus
+from slipstream.training.cluster.connection import connect, count_node_cores
 from slipstream.training.session.context import Context
 from slipstream.training.session.result import Result
 from slipstream.training.session.resumption import Resumption
@@ -211,11 +211,10 @@ def join_cluster(run: Run, workers: object = None) -> int:
     """
     check_run(run)  # before anybody waits for a network
     connect(run.cluster)
-    gpus = count_required_gpus(run)
-    grow_cluster(workers if isinstance(workers, int) and not run.waits else 0, gpus, get_time_limit(run))
-    cores = sum(count_node_cores(gpus).values())
+    grow_cluster(workers if isinstance(workers, int) and not run.waits else 0, 0, get_time_limit(run))
+    cores = sum(count_node_cores().values())
     if run.time_budget and not cores:
-        raise RunFailed(explain_shortage(gpus))
+        raise RunFailed(explain_shortage())
     return cores or count_usable_cores()
 
 

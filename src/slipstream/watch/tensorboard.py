@@ -61,10 +61,8 @@ OF_WORKERS = {  # lists with a number for each worker
 SOME_TAGS = {  # where there is a learner or server, a GPU, a target network, replay, evaluations, a pool
     "memory_learner_mib": "machine/memory_learner_mib",
     "memory_server_mib": "machine/memory_server_mib",
-    "memory_inference_mib": "machine/memory_inference_mib",
     "learner_cores": "machine/learner_cores",
     "server_cores": "machine/server_cores",
-    "inference_cores": "machine/inference_cores",
     "inference_batch_mean": "inference/batch_mean",
     "inference_queue_seconds": "inference/queue_seconds",
     "inference_busy_share": "inference/busy_share",

@@ -59,6 +59,8 @@ def make_local_run(run: Run) -> Run:
     Raises:
         ConfigError: the algorithm cannot learn like that.
     """
+    if run.device not in ("cpu", "auto"):
+        raise ConfigError(f"device: {run.device!r} is not for federated learning, which computes on CPUs; use cpu")
     if run.processes.has_learner:
         raise ConfigError(
             f"algorithm: {run.algorithm!r} has actors and a learner; devices learn by what they have just done, as "
@@ -69,7 +71,7 @@ def make_local_run(run: Run) -> Run:
             f"explore: {run.explore} is incompatible with federated devices, as it would reveal the states that "
             "they visited"
         )
-    return complete_run(replace(run, workers=1, update="lock", compress="none", record=False))
+    return complete_run(replace(run, workers=1, device="cpu", update="lock", compress="none", record=False))
 
 
 @contextmanager

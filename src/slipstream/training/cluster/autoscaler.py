@@ -139,17 +139,15 @@ def may_grow() -> bool:
     return read_autoscaler().can_add_nodes or not any(node.cores for node in connection.list_nodes())
 
 
-def explain_shortage(gpus: int) -> str:
+def explain_shortage() -> str:
     """Say why no node is usable."""
     nodes = connection.list_nodes()
     if connection.get_grant().is_confined:
-        return f"the placement group of this task has no unused {'CPU beside a GPU' if gpus else 'CPU'}"
-    suitable = [node for node in nodes if node.cores and node.gpus >= gpus]
-    if not suitable:
-        cause = f"the cluster has no node with {f'CPUs and {gpus} GPU(s)' if gpus else 'CPUs'}"
+        return "the placement group of this task has no unused CPU"
+    if any(node.cores for node in nodes):
+        cause = "the cluster is busy: other jobs have reserved all its CPUs"
     else:
-        kind = "GPUs" if any(node.free for node in suitable) else "CPUs"
-        cause = f"the cluster is busy: other jobs have reserved all its {kind}"
+        cause = "the cluster has no node with CPUs"
     if may_grow():
         cause += ", and its autoscaler has added no node in time"
     return f"{cause}, as `ray status` shows"

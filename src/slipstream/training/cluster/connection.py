@@ -16,7 +16,6 @@ from urllib.parse import urlsplit
 
 from slipstream.config.machine import count_usable_cores
 from slipstream.config.protection import telemetry
-from slipstream.config.run import Run
 from slipstream.config.values import Json
 from slipstream.errors import ConfigError
 from slipstream.system.extras import check_extra
@@ -221,11 +220,6 @@ def start_actor(kind: type, node: NodeInfo, cores: int, gpus: int, **options: ob
     return remote.options(max_restarts=0, enable_task_events=False, **options).remote()
 
 
-def count_required_gpus(run: Run) -> int:
-    """GPUs that a node must show to the workers of a run: `cuda:1` needs two. Actors of a learner need none."""
-    return 0 if run.device == "cpu" or run.processes.has_learner else int(run.device.partition(":")[2] or 0) + 1
-
-
 def list_usable_nodes(gpus: int = 0) -> dict[str, NodeInfo]:
     """List this machine as `HERE`, and the other nodes with at least `gpus` free GPUs by their ids."""
     import ray
@@ -240,6 +234,6 @@ def list_usable_nodes(gpus: int = 0) -> dict[str, NodeInfo]:
     return {HERE: own} | {node.id: node for node in alive if node.id != here and node.cores and node.free_gpus >= gpus}
 
 
-def count_node_cores(gpus: int = 0) -> dict[str, int]:
+def count_node_cores() -> dict[str, int]:
     """Count the free CPUs of each of `list_usable_nodes`."""
-    return {name: node.free for name, node in list_usable_nodes(gpus).items()}
+    return {name: node.free for name, node in list_usable_nodes().items()}

@@ -57,11 +57,10 @@ class Link(threading.Thread):
         sent, answered: count the requests.
     """
 
-    def __init__(self, node: NodeInfo, cores: int, gpus: int, shipment: Shipment, warnings: deque[str]) -> None:
+    def __init__(self, node: NodeInfo, cores: int, shipment: Shipment, warnings: deque[str]) -> None:
         super().__init__(name=f"slipstream-node-{node.id[:8]}", daemon=True)
         self.node = node
         self.cores = cores
-        self.gpus = gpus
         self.shipment = shipment
         self.warnings = warnings
         self.lock = threading.Condition()
@@ -143,15 +142,14 @@ class Link(threading.Thread):
 
         shipment = self.shipment
         project = shipment.project
-        self.actor = start_actor(ClusterNode, self.node, self.cores, self.gpus, max_concurrency=2)
+        self.actor = start_actor(ClusterNode, self.node, self.cores, gpus=0, max_concurrency=2)
         # As a `working_dir`, the archive would replace that of a Ray Job, in which `uv run` finds its project.
         parts = project.manifest, project.archive, shipment.installation, shipment.objects
         opened = self.actor.open.remote(str(self.node), *parts)
         deadline = time.monotonic() + START_SECONDS
-        needed = "CPUs or GPUs" if self.gpus else "CPUs"
         while not ray.wait([opened], timeout=POLL_SECONDS)[0]:
             if self.is_closing or time.monotonic() > deadline:
-                raise TimeoutError(f"Ray has not started it within {START_SECONDS:g} s; its {needed} may be taken")
+                raise TimeoutError(f"Ray has not started it within {START_SECONDS:g} s; its CPUs may be taken")
         self.warnings.extend(ray.get(opened))
         self.has_opened = True
 

@@ -38,9 +38,7 @@ class ClusterPool:
         self.seating = Seating(self.reservation, local)
         self.numbers = itertools.count()
         if not any(self.reservation.count_node_cores().values()):
-            self.reservation.warnings.append(
-                f"{explain_shortage(self.reservation.gpus)}; the workers run here meanwhile"
-            )
+            self.reservation.warnings.append(f"{explain_shortage()}; the workers run here meanwhile")
 
     def lend(self, directory: Path, run: Run, loan: Loan) -> ClusterJobs:
         """See `OtherNodes.lend`."""

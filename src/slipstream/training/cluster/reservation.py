@@ -15,7 +15,7 @@ from slipstream.planning.allotment import Span, allot_span
 from slipstream.planning.time_limits import get_time_limit
 from slipstream.processes.simulator_pool import CLOSING_SECONDS
 from slipstream.training.cluster.autoscaler import Demand, may_grow
-from slipstream.training.cluster.connection import NodeInfo, count_required_gpus, list_usable_nodes, start_actor
+from slipstream.training.cluster.connection import NodeInfo, list_usable_nodes, start_actor
 from slipstream.training.cluster.link import Link, Shipment
 from slipstream.training.cluster.placement import HERE, assign_workers_to_nodes
 
@@ -45,9 +45,9 @@ class Reservation:
         self.shipment = shipment
         self.wanted = count_wanted_cores(run)
         self.hubs = len(run.processes.hubs)
-        self.gpus = count_required_gpus(run)
+        self.gpus = int(run.device.startswith("cuda"))  # of this machine, for the owner of the device
         self.planned = 1 if run.waits else run.worker_count
-        self.demand = Demand(self.gpus)
+        self.demand = Demand(gpus=0)
         self.links: dict[str, Link] = {}
         self.own_cores = 0
         self.holder: Any = None  # Ray's handle of the actor that reserves them
@@ -76,7 +76,7 @@ class Reservation:
         missing = self.wanted - self._count_held_cores()
         if missing <= 0:
             return
-        nodes = list_usable_nodes(self.gpus)
+        nodes = list_usable_nodes()
         held = {*self.links, *([HERE] if self.own_cores else [])}
         now = time.monotonic()
         free = {
@@ -87,7 +87,7 @@ class Reservation:
             if name == HERE:
                 self._reserve_own_cores(nodes[name], cores)
                 continue
-            link = Link(nodes[name], cores, self.gpus, self.shipment, self.warnings)
+            link = Link(nodes[name], cores, self.shipment, self.warnings)
             link.start()
             self.links = self.links | {name: link}
 

@@ -45,7 +45,7 @@ def normalize_observations(obs: Tensor, statistics: Tensor) -> Tensor:
     """Do what `Normalizer.observations` does, by its mean and its scale; without any, return `obs` itself."""
     if not statistics.numel():
         return obs
-    mean, scale = statistics
+    mean, scale = statistics.unbind()
     return ((obs - mean) * scale).clamp(-CLIP, CLIP)
 
 

@@ -78,7 +78,7 @@ class Work:
     @property
     def is_done(self) -> bool:
         """Whether the device has finished it."""
-        return not self.events or bool(self.events[1].query())
+        return not self.events or bool(self.events[1].query())  # type: ignore[no-untyped-call]
 
     def wait(self) -> float:
         """Wait unless it is done, and return the seconds that it has taken on the device."""
@@ -101,7 +101,7 @@ def view_tensors(memory: Tensor, arrays: Shapes) -> dict[str, Tensor]:
     for name, (shape, dtype) in arrays.items():
         size = math.prod(shape) * dtype.itemsize
         if size:
-            views[name] = memory[..., at : at + size].view(convert_dtype(dtype)).unflatten(-1, shape)
+            views[name] = torch.unflatten(memory[..., at : at + size].view(convert_dtype(dtype)), -1, shape)
         else:
             views[name] = memory.new_zeros((*memory.shape[:-1], *shape), dtype=convert_dtype(dtype))
         at += pad_to_cache_line(size)
