@@ -15,7 +15,7 @@ from slipstream.cli import main as cli
 pytestmark = pytest.mark.trains
 
 
-def train(env: type, place: Path, **options: Any) -> ss.Result:
+def train(env: type | str, place: Path, **options: Any) -> ss.Result:
     return ss.train(env, **{"run": place / "run", "show": "none", "workers": 1, "total_steps": 600, **options})
 
 
@@ -62,6 +62,17 @@ def test_the_clone_is_delivered_if_rl_makes_it_worse(tmp_path: Path, monkeypatch
     assert result.verdict.delivers_clone
     assert "resume" not in result.verdict.advice
     assert result.verdict.deterministic_mean < 9 < ss.evaluate(result, 32).mean
+
+
+def balance(obs: np.ndarray) -> int:
+    return int(obs[2] + 0.5 * obs[3] > 0)
+
+
+@pytest.mark.exhaustive(keep=1)
+@pytest.mark.parametrize("options", [{}, {"copies": 1}, {"algorithm": "dqn"}], ids=str)
+def test_a_controller_is_cloned_on_a_vectorized_environment(tmp_path: Path, options: dict) -> None:
+    result = train("CartPole-v1", tmp_path, init=balance, cloning_steps=1_000, total_steps=1_200, **options)
+    assert ss.evaluate(result, episodes=5).mean > 100  # random play lasts 22 steps
 
 
 @pytest.mark.smoke

@@ -141,7 +141,7 @@ def test_actors_import_no_torch(tmp_path):
         f"            open({str(tmp_path / 'seen')!r}, 'a').write(str('torch' in sys.modules))\n"
         "        return super().step(action)\n"
     )
-    arguments = "--algo impala --split.inference server --no-kernels --workers 1 --copies 1"
+    arguments = "--algo impala --split.inference server --workers 1 --copies 1"
     arguments += " --algo.rollout-steps 200 --total-steps 2600 --no-verdict --run r"
     done = harness.finish(harness.start("train", "plain.py:Plain", *arguments.split(), cwd=tmp_path, ready=False), 200)
     assert done.code == 0, done.err
