@@ -58,7 +58,7 @@ def options(batch=32, start=1, ratio=0.0, T=4, n_step=3, total=1000, save_mib=10
         n_step=n_step,
         seed=0,
         first_step=0,
-        stays_on_device=False,
+        has_owner=False,
         waits_or_is_expensive=True,
     )
 

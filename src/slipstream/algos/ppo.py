@@ -186,7 +186,7 @@ def log_probs_and_values(policy: Policy, rollout: Rollout | RolloutTensors) -> t
     from slipstream.nets.tensors import RolloutTensors
     from slipstream.nets.transfers import download
 
-    r = rollout if isinstance(rollout, RolloutTensors) else RolloutTensors(rollout, next(policy.parameters()).device)
+    r = RolloutTensors(rollout, next(policy.parameters()).device) if isinstance(rollout, Rollout) else rollout
     with torch.no_grad():
         (params, value), _ = policy(r.observations(), r.state, r.starts, carry=False)
         log_prob, _ = log_prob_and_entropy(policy.head, params[:-1], r.action, r.mask)

@@ -88,6 +88,11 @@ class Feature:
     def __init__(self, run: Run) -> None:
         self.run = run
 
+    @property
+    def adjusts_gradients(self) -> bool:
+        """Whether it has a `GradientHook`."""
+        return type(self).make_gradient_hook is not Feature.make_gradient_hook
+
     # -- planning, in the parent process
 
     def check_options(self) -> None:

@@ -104,7 +104,9 @@ def learns_in_place(run: Run, env: Described) -> bool:
         return False
     if traits.prepare and not (hasattr(traits.prepare, "TAKES_TENSORS") and traits.minibatch is _minibatches.minibatch):
         return False
-    if run.teacher or run.has_exploration_networks or needs_raw_observations(run) or len(describe(env).groups) > 1:
+    if any(feature.adjusts_gradients for feature in list_features(run)):
+        return False
+    if run.has_exploration_networks or needs_raw_observations(run) or len(describe(env).groups) > 1:
         return False
     if hyper.get("magnet") or run.entropy_floor or run.group_size > 1:
         return False

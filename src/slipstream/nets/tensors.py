@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 import numpy as np
 import torch
@@ -13,7 +13,6 @@ from torch import Tensor
 from slipstream import returns
 from slipstream.nets.transfers import CPU, download, upload
 from slipstream.rollout import Array, Batch, Rollout, Sequences
-from slipstream.varying import Varying
 
 Host = TypeVar("Host", bound=Rollout | Batch | Sequences)
 Terms = dict[str, Tensor | float]  # the scalars of a loss that become metrics
@@ -124,14 +123,6 @@ def convert_to_tensors(experience: object, device: torch.device) -> object:
 def stack_frames(frames: Tensor, places: Tensor) -> Tensor:
     """Gather images `[..., stack * channels, h, w]` from `frames [N, channels, h, w]` at `places [..., stack]`."""
     return frames.index_select(0, places.flatten()).reshape(*places.shape[:-1], -1, *frames.shape[2:])
-
-
-def convert_term(term: object, device: torch.device) -> Tensor:
-    """Return a term of a loss as a scalar on the device."""
-    value = term.make_tensor() if isinstance(term, Varying) else term
-    if isinstance(value, Tensor):
-        return value.detach().reshape(()).float().to(device)
-    return torch.full((), cast(float, value), dtype=torch.float32, device=device)
 
 
 def detach_coefficient(scalar: Tensor) -> Tensor:

@@ -5,14 +5,16 @@ from __future__ import annotations
 import traceback
 from collections.abc import Mapping
 from pathlib import Path
+from typing import cast
 
 import numpy as np
 import torch
+from torch import Tensor
 
 from slipstream.errors import format_one_line
 from slipstream.nets.graphs.python_state import PythonState
 from slipstream.rollout import Array
-from slipstream.varying import Untraceable
+from slipstream.varying import Untraceable, Varying
 
 Results = Mapping[str, Array]
 
@@ -55,3 +57,11 @@ def explain_obstacle(error: Exception) -> str:
     frames = [frame for frame in traceback.extract_tb(error.__traceback__) if not frame.filename.startswith(libraries)]
     own = [frame for frame in frames if frame.line and "contextlib" not in frame.filename]
     return f"{reason}, in {Path(own[-1].filename).name}, line {own[-1].lineno}" if own else reason
+
+
+def convert_term(term: object, device: torch.device) -> Tensor:
+    """Return a term of a loss as a scalar on the device."""
+    value = term.make_tensor() if isinstance(term, Varying) else term
+    if isinstance(value, Tensor):
+        return value.detach().reshape(()).float().to(device)
+    return torch.full((), cast(float, value), dtype=torch.float32, device=device)

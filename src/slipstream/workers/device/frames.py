@@ -12,7 +12,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from slipstream.nets.tensors import RolloutTensors
+from slipstream.nets.tensors import RolloutTensors, Tensors
 from slipstream.nets.transfers import upload
 from slipstream.rollout import Array, Rollout, compute_priorities
 from slipstream.store.running_stats import CLIP
@@ -49,10 +49,12 @@ def normalize_observations(obs: Tensor, statistics: Tensor) -> Tensor:
     return ((obs - mean) * scale).clamp(-CLIP, CLIP)
 
 
-class ResidentRollout(RolloutTensors):
+class ResidentRollout(Tensors[Rollout]):
     """A batch of rollouts whose arrays, `starts` too, are on the device. Reading `host` downloads them."""
 
     error: Tensor | None
+    valid: Tensor
+    scan = RolloutTensors.scan
 
     def __init__(self, tensors: dict[str, Tensor], samples: int, version: int) -> None:
         absent = dict.fromkeys(each.name for each in fields(Rollout) if each.default is None)

@@ -27,7 +27,8 @@ from slipstream.experience.inference_client import locate_cells
 from slipstream.experience.normalizer import Normalizer
 from slipstream.experience.rollout_queue import RolloutQueue
 from slipstream.experience.rollout_replay import RolloutReplay
-from slipstream.nets.tensors import Terms, convert_term, stack_frames
+from slipstream.nets.graphs.checks import convert_term
+from slipstream.nets.tensors import Terms, stack_frames
 from slipstream.rollout import Array, Rollout
 from slipstream.store import step_size
 from slipstream.store.contribution import Contribution

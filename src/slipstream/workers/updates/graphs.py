@@ -11,13 +11,12 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from slipstream.nets.graphs.checks import Results
+from slipstream.nets.graphs.checks import Results, convert_term
 from slipstream.nets.graphs.experience import Call, StandIn, list_minibatch_arguments
 from slipstream.nets.graphs.function import Compilation, Graph, GraphFunction
 from slipstream.nets.graphs.recording import Recording
 from slipstream.nets.graphs.source import Source
 from slipstream.nets.policy import locate_parameters
-from slipstream.nets.tensors import convert_term
 from slipstream.nets.transfers import CPU
 from slipstream.nets.user_modules.buffers import list_weights
 from slipstream.rollout import Array
