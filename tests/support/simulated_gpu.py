@@ -371,7 +371,7 @@ class SimulatedGpu(TorchFunctionMode):
                 return function(*arguments, **options)
         if name == "copy_" and is_remote(operands[0]) != is_remote(operands[1]):
             return self.copy_across(*arguments, **options)
-        self.check(name, operands, options)
+        self.check(name, operands, options, list(find_tensors(arguments[1:2])))
         if name in RNNS and self.device.type == "cuda" and torch.backends.cudnn.enabled:
             function = partial(run_as_cudnn, function)
         result = function(*arguments, **options)
@@ -384,7 +384,7 @@ class SimulatedGpu(TorchFunctionMode):
                 self.tag(tensor)
         return result
 
-    def check(self, name, operands, options):
+    def check(self, name, operands, options, keys):
         """Refuse and count as the hardware would, for an operation with an operand on the device."""
         if name in ("numpy", "__array__"):
             raise TypeError(f"can't convert {self.device} device type tensor to numpy")
@@ -398,6 +398,6 @@ class SimulatedGpu(TorchFunctionMode):
                 self.count_transfer(tensor)
         elif any(tensor.dim() for tensor in local) and name not in ("expand_as", "view_as"):
             raise RuntimeError(f"{name}: expected all tensors to be on the same device")
-        by_mask = indexes and any(tensor.dtype == torch.bool for tensor in operands[1:])
+        by_mask = indexes and any(tensor.dtype == torch.bool for tensor in keys)
         if name in BLOCKING or by_mask or (name == "where" and local):
             self.count_wait()

@@ -63,13 +63,16 @@ def _list_game_warnings(run: Run, env: Environment) -> list[str]:
 def describe_computation(run: Run, path: Library | str) -> str:
     """Say what computes the policy."""
     computed_by = make_policy_kind(run).traits.computed_by
-    return f"computed by {computed_by}" if computed_by else compute_path.describe_compute_path(path)
+    if run.is_served:
+        return f"torch acts and learns on {run.device}"
+    on_host = f"computed by {computed_by}" if computed_by else compute_path.describe_compute_path(path)
+    return f"{on_host}; torch learns on {run.device}" if run.has_owner else on_host
 
 
 def describe_unusual_compute_path(run: Run, path: Library | str) -> list[str]:
     """Say what computes the run, if code has been edited or the machine has no kernels."""
     lines = []
-    if compute_path.is_modified(run) or run.network:
+    if compute_path.is_modified(run) or run.network or run.has_owner:
         lines.append(describe_computation(run, path))
     elif run.kernels and compute_path.get_kernels(run) is None:
         lines.append(f"this run is slower than it could be: {compute_path.describe_compute_path(path)}")

@@ -210,10 +210,6 @@ def _describe_parts(run: Run, setup: Setup, network: AnyNetwork, traits: Traits)
         check_trainable(run, setup.objects, parts.network, has_probability_ratio(run))
         parts.warnings += parts.network["warnings"]
         parts.unused |= _list_options_without_layers(run, setup)
-    if run.is_served:
-        parts.path = f"torch acts and learns on {run.device}"
-    elif run.has_owner:
-        parts.path += f"; torch learns on {run.device}"
     if (team := description.describe(env).team) is not None:
         parts.agents = [str(agent) for agent in team.ids]
         for number, group in enumerate(team.groups):

@@ -391,7 +391,7 @@ class Split:
     batch: int = option(1, AT_LEAST_ONE, needs=(HAS_LEARNER, HAS_QUEUE, NO_ROUNDS))
     """Number of rollouts in each batch of the learner."""
     max_lag: int = option(64, AT_LEAST_ONE, needs=(HAS_LEARNER, HAS_QUEUE, NO_SCHEDULE))
-    """Largest policy lag, in updates; the learner waits for slow actors to keep it."""
+    """Largest policy lag without a `schedule`, in updates; the learner waits for slow actors to keep it."""
     threads: int = option(1, AT_LEAST_ONE, needs=(HAS_LEARNER,))
     """Number of torch's threads in the learner."""
     shards: int = option(
@@ -416,7 +416,8 @@ class Split:
     """Where actors' forward passes run: local, in each actor; or server, batched in the learner's process on `device`.
     auto: server on a GPU, except with a replay buffer, on a cluster, and in rounds."""
     inference_batch: int = option(0, NOT_NEGATIVE, needs=(HAS_INFERENCE_SERVER, HAS_LEARNER))
-    """Largest number of observations in a forward pass of the inference server; 0: no limit."""
+    """Largest number of observations in a forward pass of the inference server, which takes at least those of one
+    actor; 0: no limit."""
     inference_wait: float = option(0.0, NOT_NEGATIVE, needs=(HAS_INFERENCE_SERVER, HAS_LEARNER))
     """Seconds for which the inference server waits for more observations."""
 

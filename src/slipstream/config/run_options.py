@@ -381,7 +381,7 @@ class RunOptions:
     precision: Literal["float32", "bfloat16", "auto"] = "float32"
     """Precision of the learner's network. auto: bfloat16 if the CPU has AMX or avx512_bf16, for the torso nature on
     images with little background, and where torch computes gradients of 2,048 samples or more."""
-    compile: bool | None = None
+    compile: bool | None = option(None, acts_if=(excludes("run.is_served", "the inference server has its own graphs"),))
     """Compile the loss and acting with torch's compiler, on a CPU. Default: where the kernels do not cover them, and
     the run is long enough."""
     device: str = "cpu"

@@ -11,7 +11,7 @@ from torch import Tensor, nn
 from slipstream.errors import ConfigError, format_one_line
 from slipstream.nets.multi_policy import Network
 from slipstream.nets.policy import flatten_on_device
-from slipstream.nets.user_modules.copies import copy_module
+from slipstream.nets.user_modules.copies import copy_module, move_module
 
 Outputs = tuple[tuple[Tensor, Tensor], Tensor]
 TORCH_RNNS = (nn.RNN.forward, nn.GRU.forward, nn.LSTM.forward)
@@ -112,7 +112,7 @@ class DeviceCopy:
 
     def __init__(self, home: Network, device: torch.device, spare: int = 0) -> None:
         """Its flat `weights` end with `spare` further numbers."""
-        self.network = copy_module(home).to(device)
+        self.network = move_module(copy_module(home), device)
         _prepare_for_cudnn(self.network)
         self.weights, self.gradient = flatten_on_device(self.network, device, spare)
         self.device = self.weights.device  # with its index

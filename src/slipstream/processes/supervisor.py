@@ -188,7 +188,7 @@ class Supervisor:
                 f"last: {message}\n{trace}"
             )
         seat.died = time.monotonic()
-        warn("speed", f"{who} replaced ({seat.recent} of {self.limits.max_restarts})", self.log, subject=index)
+        warn("speed", f"{who} was replaced ({seat.recent} of {self.limits.max_restarts})", self.log, subject=index)
 
     def _has_never_started(self, index: int) -> bool:
         """Tell whether a worker has always failed to open its environments, while another has opened its own."""

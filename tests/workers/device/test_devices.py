@@ -345,6 +345,41 @@ class Projected(torch.nn.Module):
         return (x @ self.projection).index_select(1, self.order)
 
 
+class Scaled(torch.nn.Module):
+    """It holds constants as plain attributes."""
+
+    def __init__(self, habit=""):
+        super().__init__()
+        self.habit = habit
+        self.scale = torch.tensor([2.0])
+        self.parts = {"shifts": [torch.ones(4)], "bounds": (-torch.ones(4), torch.ones(4))}
+        self.actor, self.critic = torch.nn.Linear(4, 2), torch.nn.Linear(4, 1)
+
+    def forward(self, x):
+        x = (x * self.scale + self.parts["shifts"][0]).clamp(*self.parts["bounds"])
+        if self.habit == "makes a tensor":
+            x = x + torch.zeros(4)
+        if self.habit == "moves its input":
+            x = x.to("cpu")
+        return self.actor(x), self.critic(x)
+
+
+@pytest.mark.trains
+@pytest.mark.exhaustive(keep=2)
+@pytest.mark.parametrize("habit", ["", "makes a tensor", "moves its input"])
+def test_constants_follow_the_network_and_a_tensor_of_the_cpu_is_refused(habit, device, tmp_path):
+    options = {"backend": "thread", "workers": 1, "total_steps": 300, "device": device, **PPO, **QUIET}
+    train = partial(ss.train, "CartPole-v1", network=Scaled(habit), run=tmp_path / "r", **options)
+    if habit:
+        with pytest.raises(ss.ConfigError, match=r"uses a tensor of the CPU.*device=x.device"):
+            train()
+        return
+    assert train().updates > 0
+    log = (tmp_path / "r" / "log.jsonl").read_text()
+    assert "torch acts and learns on" in log
+    assert "eager torch" not in log
+
+
 class Counting(Projected):
     def forward(self, x):
         self.order += self.training

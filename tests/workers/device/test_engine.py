@@ -265,6 +265,17 @@ def test_a_replay_has_the_frames_and_the_priorities_of_its_rollout(device):
         assert not list_eager(run)
 
 
+@pytest.mark.parametrize("case", ["ppo", "impala"])
+def test_steps_in_which_an_agent_waits_get_a_graph_of_their_own(case, device):
+    env, options = get_case(case)
+    with Lockstep(env, options | {"device": device}) as run:
+        run.learn(1)
+        run.collect().valid[1:3, 0] = False
+        run.learn_batch()
+        assert any(has_waits for *_, has_waits in run.updater.graphs.variants)
+        assert not list_eager(run)
+
+
 @pytest.mark.parametrize("case", ["ppo", "ppo, magnet"])
 def test_an_update_that_is_not_finite_changes_nothing(case, device):
     env, options = CASES[case]

@@ -187,10 +187,10 @@ def _pickle_with_hooks(given: Any) -> bytes:
 
 
 def _copy_instance(module: Any) -> Any:
-    from slipstream.nets.user_modules.copies import copy_module
+    from slipstream.nets.user_modules.copies import copy_module, move_module
 
     try:
-        return copy_module(module).cpu()
+        return move_module(copy_module(module), "cpu")
     except Exception as error:
         raise ConfigError(
             f"network: this instance cannot be copied ({format_one_line(error)}); give its class"

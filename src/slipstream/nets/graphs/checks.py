@@ -53,10 +53,15 @@ def explain_obstacle(error: Exception) -> str:
         return f"the cache of graphs cannot be used ({reason}); set XDG_CACHE_HOME"
     if not isinstance(error, Untraceable):
         reason = f"it cannot be recorded ({type(error).__name__}: {format_one_line(reason)[:200]})"
+    return reason + locate_error(error)
+
+
+def locate_error(error: Exception) -> str:
+    """Return the end of a sentence with the last line of the user's code in a traceback; empty without any."""
     libraries = tuple(str(Path(file).parents[up]) for file, up in ((torch.__file__, 0), (__file__, 2)))
     frames = [frame for frame in traceback.extract_tb(error.__traceback__) if not frame.filename.startswith(libraries)]
     own = [frame for frame in frames if frame.line and "contextlib" not in frame.filename]
-    return f"{reason}, in {Path(own[-1].filename).name}, line {own[-1].lineno}" if own else reason
+    return f", in {Path(own[-1].filename).name}, line {own[-1].lineno}" if own else ""
 
 
 def convert_term(term: object, device: torch.device) -> Tensor:

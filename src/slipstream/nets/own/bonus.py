@@ -19,7 +19,7 @@ from slipstream.nets.inputs.images import Parts, convert_to_floats
 from slipstream.nets.own.construction import OF_INPUTS, OF_OUTPUTS, OF_SHAPE, seed_generators
 from slipstream.nets.transfers import download, upload
 from slipstream.nets.user_modules.buffers import store_buffers
-from slipstream.nets.user_modules.copies import copy_module
+from slipstream.nets.user_modules.copies import copy_module, move_module
 from slipstream.nets.user_modules.frozen import mark_fixed_modules, set_module_mode
 from slipstream.nets.user_modules.torch_defaults import use_float32
 from slipstream.rollout import Array
@@ -141,7 +141,7 @@ def make_bonus(given: Any, title: str, env: Spaces, seed: int) -> OwnBonus:
         raise ConfigError(f"explore: {title} is neither an nn.Module nor a function of {ARGUMENTS}")
     with seed_generators(seed):
         module = copy_module(given) if isinstance(given, nn.Module) else _construct_module(given, title, env)
-    module.cpu().float()
+    move_module(module, "cpu").float()
     mark_fixed_modules(module)
     store_buffers(module)
     return OwnBonus(module.eval(), title, env)

@@ -18,7 +18,7 @@ from slipstream.nets.own.inputs import LAYOUTS, list_layouts
 from slipstream.nets.own.keras_model import KerasModule, build_on_cpu, is_keras_model
 from slipstream.nets.own.task import Task
 from slipstream.nets.user_modules.buffers import store_buffers
-from slipstream.nets.user_modules.copies import copy_module
+from slipstream.nets.user_modules.copies import copy_module, move_module
 from slipstream.nets.user_modules.frozen import mark_fixed_modules
 from slipstream.nets.user_modules.torch_defaults import use_float32
 from slipstream.system.generator_lock import GLOBAL_GENERATORS
@@ -125,7 +125,8 @@ def make_module(
 
 def _copy_module(original: nn.Module, task: Task) -> nn.Module:
     """Of what `torch.compile` has wrapped, the module inside is trained."""
-    module: nn.Module = copy_module(vars(original)["_modules"].get("_orig_mod", original)).cpu().float()
+    module: nn.Module = copy_module(vars(original)["_modules"].get("_orig_mod", original))
+    move_module(module, "cpu").float()
     if any(isinstance(each, nn.UninitializedParameter) for each in module.parameters()):
         with suppress(Exception), torch.no_grad():  # a lazy layer takes its size from its first input
             module(torch.zeros(2, *task.shape))

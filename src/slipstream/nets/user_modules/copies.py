@@ -9,10 +9,11 @@ from contextlib import suppress
 from copy import deepcopy
 from typing import Any, TypeVar
 
-from torch import Tensor, nn
+from torch import Tensor, device, nn
 
 Module = TypeVar("Module", bound=nn.Module)
 Memo = dict[int, Any]
+OF_TORCH = frozenset(vars(nn.Module()))
 PLAIN = (bool, int, float, str, type(None), nn.Module, nn.Parameter)
 
 
@@ -32,6 +33,27 @@ def copy_module(original: Module) -> Module:
         for hook in list_hooks(source):
             parameter.register_hook(_rebind_function(hook, memo))  # type: ignore[no-untyped-call]
     return copied
+
+
+def move_module(module: Module, to: device | str) -> Module:
+    """Move a module to a device, with the tensors that the user's layers hold as plain attributes."""
+    for part in module.to(to).modules():
+        if not type(part).__module__.startswith(("torch.", "slipstream.")):
+            attributes = vars(part)
+            attributes |= {name: _move_value(attributes[name], to) for name in attributes.keys() - OF_TORCH}
+    return module
+
+
+def _move_value(value: Any, to: device | str) -> Any:
+    if isinstance(value, Tensor) and not isinstance(value, nn.Parameter):
+        return value.to(to)
+    if type(value) is tuple and any(isinstance(item, Tensor) for item in value):
+        return tuple(_move_value(item, to) for item in value)
+    if isinstance(value, dict | list):  # in place, as a closure may hold it too
+        for key, item in list(value.items() if isinstance(value, dict) else enumerate(value)):
+            if (moved := _move_value(item, to)) is not item:
+                value[key] = moved
+    return value
 
 
 def list_hooks(parameter: Tensor) -> list[Callable[..., Any]]:

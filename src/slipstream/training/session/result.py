@@ -144,7 +144,7 @@ def summarize(context: Context, peak_memory: float) -> Result:
     }
     if isinstance(context.stop_reason, StopCause):
         summary["stop_cause"] = context.stop_reason.name
-    if run.compress != "none":
+    if run.compress != "none" and not run.has_owner:
         gradients = int(context.store.rows[:, Counter.LEARNED].sum())
         summary["bytes_up_uncompressed"] = FLOAT_BYTES * context.store.layout.weights * gradients
     if episodes.metrics:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
 from time import perf_counter
@@ -12,6 +13,8 @@ from torch import Tensor
 
 from slipstream.assembly.normalization import get_moment_sizes
 from slipstream.assembly.updates import make_optimizer
+from slipstream.errors import ConfigError, format_one_line
+from slipstream.nets.graphs.checks import locate_error
 from slipstream.nets.own.sampling import watch_distributions
 from slipstream.nets.tensors import Terms
 from slipstream.nets.tf32 import allow_tf32
@@ -25,6 +28,23 @@ from slipstream.workers.device.optimizer import DeviceOptimizer
 from slipstream.workers.device.server import Server
 from slipstream.workers.learner import Learner
 from slipstream.workers.updates.autograd import Backward
+
+OTHER_DEVICE = re.compile(r"on the same device|Input type .* and weight type|Placeholder storage|convert \S+ device")
+
+
+@contextmanager
+def _refuse_host_tensors(name: str) -> Iterator[None]:
+    """A successor would fail in the same way, so the run ends at once."""
+    try:
+        yield
+    except (RuntimeError, TypeError) as error:
+        if not OTHER_DEVICE.search(str(error)):
+            raise
+        raise ConfigError(
+            f"device: on {name}, the network or the loss uses a tensor of the CPU{locate_error(error)} "
+            f"({format_one_line(error)}). Make each tensor on the device of the input, as by device=x.device, and call "
+            ".cpu() before .numpy(); or use device: cpu"
+        ) from error
 
 
 class DeviceUpdater:
@@ -56,7 +76,7 @@ class DeviceUpdater:
     @contextmanager
     def open(self, is_serving: bool = True) -> Iterator[None]:
         """See `Updater.open`. Unless it `is_serving`, the caller answers the actors."""
-        with ExitStack() as stack:
+        with _refuse_host_tensors(self.run.device), ExitStack() as stack:
             if self.lane.is_cuda:
                 stack.enter_context(allow_tf32())
                 torch.cuda.synchronize(self.device)  # all was made on the default stream

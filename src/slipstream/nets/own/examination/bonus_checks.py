@@ -12,11 +12,11 @@ from torch import Tensor, nn
 
 from slipstream.nets.own.bonus import ARGUMENTS, OwnBonus, Spaces
 from slipstream.nets.user_modules.buffers import join_names, undo_changes
+from slipstream.nets.user_modules.copies import OF_TORCH
 from slipstream.rollout import Array
 
 ROWS = 7  # unlike the usual sizes of layers, so that a wrong axis shows
 ONLY_PARAMETERS = f"Workers and checkpoints have only the parameters, which the gradient of loss{ARGUMENTS} trains"
-OF_TORCH = frozenset(vars(nn.Module()))
 
 
 def examine_bonus(bonus: OwnBonus, env: Spaces) -> None:
