@@ -68,7 +68,7 @@ def balance(obs: np.ndarray) -> int:
     return int(obs[2] + 0.5 * obs[3] > 0)
 
 
-@pytest.mark.exhaustive(keep=1)
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"copies": 1}, {"algorithm": "dqn"}], ids=str)
 def test_a_controller_is_cloned_on_a_vectorized_environment(tmp_path: Path, options: dict) -> None:
     result = train("CartPole-v1", tmp_path, init=balance, cloning_steps=1_000, total_steps=1_200, **options)

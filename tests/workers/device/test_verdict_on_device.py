@@ -89,14 +89,15 @@ def test_one_process_plays_the_same_episodes_in_float32(directory, on_cpu, notes
     assert not psutil.pid_exists(int(pid))
 
 
+@pytest.mark.slow
 @pytest.mark.trains
 def test_a_small_network_stays_on_the_cpu(directory, on_cpu, notes):
     assert play_episodes(directory, "cuda") == on_cpu
     assert not list(notes.iterdir())
 
 
+@pytest.mark.slow
 @pytest.mark.trains
-@pytest.mark.exhaustive(keep=1)
 @pytest.mark.parametrize(("name", "reason"), [("cuda:7", "is not here"), ("cuda", "out of memory")])
 def test_the_cpu_takes_over_from_a_missing_or_failing_device(
     name, reason, directory, on_cpu, notes, large, monkeypatch
