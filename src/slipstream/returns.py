@@ -145,7 +145,8 @@ def normalized(
     """
     is_one_network = isinstance(columns[0], slice) and columns[0] == slice(None)
     xp = get_library(advantage)
-    if is_one_network and xp is not np and not advantage.is_cpu:  # a mask as an index would wait for the device
+    is_on_device = xp is not np and not advantage.is_cpu
+    if is_one_network and is_on_device and deviation is None:  # a mask as an index would wait for the device
         count = valid.sum()
         centred = advantage - xp.where(valid, advantage, 0).sum() / count.clamp(min=1)
         spread = (xp.where(valid, centred, 0).square().sum() / count.clamp(min=1)).sqrt()
