@@ -216,7 +216,7 @@ class RolloutQueue:
         for actor, ring in enumerate(self.rings):
             while ring.tally.has_arrived(self.seen[actor]):
                 self.seen[actor] += 1
-                # An actor's rollouts stay in order, also where a device's successor begins with an earlier version.
+                # An actor's rollouts stay in order, also where a device's successor begins with older weights.
                 self.versions[actor] = max(self.versions[actor], ring.get_version(self.seen[actor]))
                 self.queue.append((self.versions[actor], actor, self.seen[actor]))
         self.queue.sort()
